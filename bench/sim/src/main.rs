@@ -13,6 +13,8 @@ use flumen_sim::report::{Stats, Story, shrink};
 use flumen_sim::run::{Verdict, faults, quiet_panics, run};
 use flumen_sim::scenario::{SCENARIOS, Scenario};
 use indicatif::{ProgressBar, ProgressStyle};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -59,6 +61,12 @@ struct Args {
     /// With `--cluster`: promises that are known to be broken, and not looked at.
     #[arg(long, value_delimiter = ',', value_parser = promise, requires = "cluster")]
     except: Vec<Promise>,
+    /// With `--cluster`: seeds that run at once; without it, one for each CPU.
+    #[arg(long, requires = "cluster", conflicts_with = "trace")]
+    jobs: Option<NonZeroUsize>,
+    /// With `--cluster`: notes each seed in this file. The same command goes on where it ended, failed seeds first.
+    #[arg(long, value_name = "FILE", requires = "cluster")]
+    resume: Option<PathBuf>,
 }
 
 /// Those that may be left out.
@@ -124,6 +132,8 @@ impl Args {
 
     /// The seeds of a cluster.
     fn cluster(&self) -> Result<ClusterCampaign, String> {
+        // What is printed for each seed is read, or compared, in their order.
+        let cpus = std::thread::available_parallelism().ok().filter(|_| !self.trace && !self.hashes);
         Ok(ClusterCampaign {
             seeds: self.seeds(),
             time: self.minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0)),
@@ -133,6 +143,8 @@ impl Args {
             trace: self.trace,
             keep_going: self.keep_going,
             hashes: self.hashes,
+            jobs: self.jobs.or(cpus).unwrap_or(NonZeroUsize::MIN),
+            resume: self.resume.clone(),
         })
     }
 }
@@ -260,9 +272,10 @@ fn cluster(args: &Args) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     quiet_panics();
-    match args.cluster() {
-        Ok(campaign) if campaign.run() => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
+    let bar = if args.trace { ProgressBar::hidden() } else { bar(0) };
+    match args.cluster().and_then(|campaign| campaign.run(&bar).map_err(|error| error.to_string())) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             println!("{error}");
             ExitCode::from(2)

@@ -1,11 +1,18 @@
-//! Seeds of a cluster one after the other, until one breaks a promise; then its smallest case and its story.
+//! Seeds of a cluster, several at a time, until one breaks a promise; then its smallest case and its story.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
+use super::logbook::Logbook;
 use super::plan::{ClusterPlan, ClusterScenario};
 use super::run::{ClusterVerdict, run};
 use super::shrink::shrink;
 use crate::oracle::Promise;
 use crate::report::{Stats, Story};
+use indicatif::ProgressBar;
+use std::io;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// Which seeds to run, and how.
@@ -27,39 +34,89 @@ pub struct Campaign {
     pub keep_going: bool,
     /// Prints the trace of every seed.
     pub hashes: bool,
+    /// Seeds that run at once, each on a thread.
+    pub jobs: NonZeroUsize,
+    /// Where it is noted what is done, and read what was done before.
+    pub resume: Option<PathBuf>,
 }
 
 impl Campaign {
     /// Runs them; false when a promise was broken.
-    pub fn run(&self) -> bool {
-        let (mut seed, began) = (self.seeds.0, Instant::now());
-        let (mut stats, mut failed) = (Stats::default(), Vec::new());
-        while self.time.map_or(seed <= self.seeds.1, |time| began.elapsed() < time) {
-            let scenario = self.scenario.unwrap_or_else(|| ClusterScenario::drawn(seed));
-            let story = if self.trace { Story::aloud() } else { Story::silent() };
-            let plan = ClusterPlan::of(seed, scenario, self.outage_max);
-            let verdict = run(&ClusterPlan { except: self.except.clone(), ..plan }, story);
-            stats.add(&verdict.stats);
-            if self.hashes {
-                println!("seed {seed:>6} {:<12} trace {:016x}", scenario.name, verdict.trace);
+    ///
+    /// # Errors
+    /// The file to resume from is of another run, or cannot be read and written.
+    pub fn run(&self, bar: &ProgressBar) -> io::Result<bool> {
+        let mut book = self.logbook()?;
+        let (began, before) = (Instant::now(), book.spent);
+        let (mut stats, mut failed) = (Stats::default(), None);
+        let (clean, open_to) = (book.clean.clone(), book.broken.last().copied());
+        let (next, more) = (AtomicU64::new(book.first), self.seeds.1 - self.seeds.0);
+        let last = book.first.saturating_add(more);
+        let is_wanted = |seed: &u64| {
+            Some(*seed) <= open_to || self.time.map_or(*seed <= last, |time| before + began.elapsed() < time)
+        };
+        let seeds = || {
+            let all = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            all.take_while(is_wanted).filter(|seed| !clean.contains(seed))
+        };
+        bar.set_length(self.time.map_or(more.saturating_add(1), |time| time.as_secs()));
+        std::thread::scope(|scope| {
+            let (sender, verdicts) = mpsc::sync_channel(0);
+            for sender in std::iter::repeat_n(sender, self.jobs.get()) {
+                scope.spawn(move || seeds().all(|seed| sender.send(self.one(seed)).is_ok()));
             }
-            if let Some(violation) = &verdict.violation {
-                println!("seed {seed} scenario {}: {violation}", scenario.name);
-                failed.push(seed);
-                if !self.keep_going {
-                    self.tell(&verdict);
+            for verdict in verdicts {
+                book.note(verdict.plan.seed, verdict.violation.is_none(), before + began.elapsed())?;
+                stats.add(&verdict.stats);
+                bar.set_message(format!("{} seeds, {} open", book.clean.len(), book.broken.len()));
+                bar.set_position(self.time.map_or(book.clean.len() as u64, |_| book.spent.as_secs()));
+                bar.suspend(|| self.mention(&verdict));
+                if verdict.violation.is_some() && !self.keep_going {
+                    failed = Some(verdict);
                     break;
                 }
             }
-            seed += 1;
-        }
-        let (seconds, seeds) = (began.elapsed().as_secs_f64(), stats.of("seeds"));
+            io::Result::Ok(())
+        })?;
+        bar.finish_and_clear();
+        failed.inspect(|verdict| self.tell(verdict));
+        let (seconds, seeds) = (book.spent.as_secs_f64(), book.clean.len() + book.broken.len());
         println!("{stats}");
         println!("{seeds} seeds in {seconds:.1} s: {:.2} seeds/s", seeds as f64 / seconds);
-        if !failed.is_empty() {
-            println!("FAILED seeds: {failed:?}");
+        if !book.broken.is_empty() {
+            println!("FAILED seeds: {:?}", Vec::from_iter(&book.broken));
         }
-        failed.is_empty()
+        Ok(book.broken.is_empty())
+    }
+
+    fn logbook(&self) -> io::Result<Logbook> {
+        let Some(path) = &self.resume else { return Ok(Logbook::new(self.seeds.0)) };
+        let (scenario, outage) = (self.scenario.map_or("drawn", |one| one.name), self.outage_max);
+        let about = format!("scenario {scenario}, outages of {outage:?}, except {:?}", self.except);
+        let book = Logbook::open(path, &about, self.seeds.0)
+            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+        if !book.spent.is_zero() {
+            let (first, done, open) = (book.first, book.clean.len(), book.broken.len());
+            println!("going on with the run from seed {first}: {done} are done, {open} are open");
+        }
+        Ok(book)
+    }
+
+    fn one(&self, seed: u64) -> ClusterVerdict {
+        let scenario = self.scenario.unwrap_or_else(|| ClusterScenario::drawn(seed));
+        let story = if self.trace { Story::aloud() } else { Story::silent() };
+        let plan = ClusterPlan::of(seed, scenario, self.outage_max);
+        run(&ClusterPlan { except: self.except.clone(), ..plan }, story)
+    }
+
+    fn mention(&self, verdict: &ClusterVerdict) {
+        let ClusterPlan { seed, scenario, .. } = verdict.plan;
+        if self.hashes {
+            println!("seed {seed:>6} {scenario:<12} trace {:016x}", verdict.trace);
+        }
+        if let Some(violation) = &verdict.violation {
+            println!("seed {seed} scenario {scenario}: {violation}");
+        }
     }
 
     fn tell(&self, verdict: &ClusterVerdict) {

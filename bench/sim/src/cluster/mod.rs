@@ -7,13 +7,14 @@
 //! - `guide` finds leaders; `line` sends, `reader` reads, `member` and `group` commit, `operator` makes and deletes, `verify` looks at
 //!   everything at the end.
 //! - `judges` has what only several machines can break; the rest is the oracle's, as for a lone node.
-//! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many.
+//! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many, and keeps a `logbook` of them.
 
 pub mod campaign;
 mod group;
 mod guide;
 mod judges;
 mod line;
+mod logbook;
 mod member;
 mod operator;
 pub mod plan;
