@@ -261,6 +261,9 @@ impl<H: Host> Shard<H> {
         if matches!(command, Command::AlterTopic(alter) if alter.wants_large_batches()) {
             self.log.take_on(Feature::LargeBatches).await?;
         }
+        if command.settings().is_some_and(TopicSettings::names_delay) {
+            self.take_on_everywhere(Feature::Delays).await?;
+        }
         if command.settings().is_some_and(TopicSettings::is_of_queues) {
             self.take_on_everywhere(Feature::Queues).await?;
         }

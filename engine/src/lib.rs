@@ -16,6 +16,7 @@ pub mod shard;
 pub mod state_group;
 pub mod table;
 
+pub use flumen_log::superblock::Feature;
 pub use flumen_state::{metadata, positions, producers, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
@@ -23,5 +24,5 @@ pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
 pub use replicated::{Answer, Peers, Records, Sources};
 pub use shard::{
-    Behind, Dead, Inspected, Shard, ShardConfig, ShardStanding, Taken, batch_bytes_max, inspect,
+    Appetite, Behind, Dead, Inspected, Shard, ShardConfig, ShardStanding, Taken, batch_bytes_max, inspect,
 };

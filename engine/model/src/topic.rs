@@ -203,6 +203,16 @@ impl TopicSettings {
         Duration::from_millis(self.value(Key::LockMs, None) as u64)
     }
 
+    /// So long after their time a queue's records are first lent; `queue.delay.ms`.
+    pub fn delay_ms(&self) -> u64 {
+        self.value(Key::DelayMs, None) as u64
+    }
+
+    /// Whether a delay is set, which the first release with queues cannot read.
+    pub fn names_delay(&self) -> bool {
+        self.set[Key::DelayMs as usize].is_some()
+    }
+
     /// A queue keeps what nobody has taken: where it says nothing else, no age ends that. Its segments are small, since one is the
     /// least that it takes on disk.
     pub fn with_queue_presets(mut self) -> TopicSettings {

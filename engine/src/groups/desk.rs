@@ -2,6 +2,7 @@
 //! what it wants durable goes to the log before anybody is told. It decides nothing itself.
 
 use super::queues::KnownQueues;
+use super::share_groups::ShareDesk;
 use super::{
     Answer, Ask, Call, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect, FetchOffsets,
     GroupDescription, GroupListing, GroupStatus, Now, Question, Settings, Why, check_named, unknown_group,
@@ -24,6 +25,7 @@ use std::rc::Rc;
 /// The coordinator and those who wait for it.
 pub(crate) struct Desk {
     pub(super) coordinator: RefCell<Coordinator>,
+    pub(super) shares: ShareDesk,
     waiting: RefCell<BTreeMap<Call, Giver<Result<Answer>>>>,
     next_call: Cell<u64>,
     /// Groups with commits under way, and how many: the state does not show yet that they are used.
@@ -43,6 +45,7 @@ impl Desk {
     pub(crate) fn new(limits: &Limits) -> Desk {
         Desk {
             coordinator: RefCell::new(Coordinator::new(Settings::of(limits))),
+            shares: ShareDesk::default(),
             waiting: RefCell::default(),
             next_call: Cell::new(0),
             committing: RefCell::default(),
@@ -57,6 +60,7 @@ impl Desk {
     /// Answers no more, and says why to all who wait.
     pub(crate) fn close(&self, why: &Error) {
         self.term.set(None);
+        self.shares.members.take();
         let waiting = self.waiting.take();
         waiting.into_values().for_each(|giver| giver.give(Err(why.clone())));
         self.earlier.notify_one();
@@ -139,6 +143,8 @@ impl<H: Host> Shard<H> {
         self.expel_owners(control);
         let now = self.moment();
         desk.coordinator.borrow_mut().know(self.view());
+        desk.shares.members.borrow_mut().sweep(now.mono);
+        control.check_kind(&ask)?;
         Ok(match ask {
             Ask::JoinGroup(ask) => {
                 let (call, taker) = desk.wait();
@@ -188,6 +194,12 @@ impl<H: Host> Shard<H> {
             Ask::DescribeConsumerGroups(ask) => {
                 Answer::DescribeConsumerGroups(control.describe_consumer_groups(&ask))
             }
+            Ask::ShareHeartbeat(ask) => Answer::ShareHeartbeat(self.hear_sharer(control, ask).await?),
+            Ask::DescribeShareGroups(ask) => {
+                let groups = ask.groups.iter().map(|group| control.describe_share_group(group));
+                Answer::DescribeShareGroups(groups.collect())
+            }
+            Ask::AlterShareGroup(ask) => Answer::AlterShareGroup(self.alter_share_group(control, ask).await?),
         })
     }
 
@@ -280,7 +292,7 @@ impl<H: Host> Shard<H> {
         Now { mono: self.host.now(), wall: UnixMillis(self.host.wall_ms()) }
     }
 
-    fn bounds(&self) -> Bounds {
+    pub(super) fn bounds(&self) -> Bounds {
         let subscriptions_max = u32::try_from(self.limits.subscriptions_max).unwrap_or(u32::MAX);
         let of_journal = self.log.journal_bytes() / POSITIONS_JOURNAL_PART;
         Bounds { subscriptions_max, state_bytes_max: POSITIONS_BYTES_MAX.min(of_journal) }
@@ -295,7 +307,7 @@ impl<H: Host> Control<H> {
                 let empty = GroupListing {
                     group: name.as_str().into(),
                     protocol_type: type_of(subscription),
-                    status: GroupStatus::Empty,
+                    status: self.status_of_stored(name.as_str()),
                 };
                 groups.insert(empty.group.clone(), empty);
             }
@@ -305,6 +317,11 @@ impl<H: Host> Control<H> {
         })
     }
 
+    /// Of a group without consumers.
+    fn status_of_stored(&self, group: &str) -> GroupStatus {
+        if self.desk.shares.members.borrow().has(group) { GroupStatus::Stable } else { GroupStatus::Empty }
+    }
+
     fn describe_group(&self, group: &str) -> Result<GroupDescription> {
         if let Some(description) = self.desk.coordinator.borrow().describe(group) {
             return Ok(description);
@@ -312,7 +329,7 @@ impl<H: Host> Control<H> {
         self.positions.with(|positions| {
             let subscription = positions.subscription(group).ok_or_else(|| unknown_group(group))?;
             Ok(GroupDescription {
-                status: GroupStatus::Empty,
+                status: self.status_of_stored(group),
                 protocol_type: type_of(subscription),
                 protocol: Box::default(),
                 members: Vec::new(),

@@ -8,10 +8,9 @@ use crate::groups::Now;
 use crate::oneshot::{Giver, Taker, oneshot};
 use crate::producers::Producers;
 use crate::replicated::Role;
-use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Shares, Wanted};
+use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
 use flumen_io::Host;
-use flumen_model::limits::SHARE_WINDOW_RECORDS;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Entry, EntryKind};
 use std::cell::RefCell;
@@ -58,11 +57,13 @@ pub(super) struct Sharing {
     shares: RefCell<Shares>,
     /// Of the term in which it leads.
     lendings: RefCell<BTreeMap<Box<str>, Lending>>,
+    /// As whoever took last knew them, of groups that have any.
+    terms: RefCell<BTreeMap<Box<str>, Terms>>,
 }
 
 impl Sharing {
     pub(super) fn new(shares: Shares) -> Sharing {
-        Sharing { shares: RefCell::new(shares), lendings: RefCell::default() }
+        Sharing { shares: RefCell::new(shares), ..Sharing::default() }
     }
 
     /// Another replica's state takes the place of this one's.
@@ -73,7 +74,7 @@ impl Sharing {
 
     /// Another leader lends, or this one begins anew.
     pub(super) fn forget_lent(&self) {
-        drop(self.lendings.take());
+        drop((self.lendings.take(), self.terms.take()));
     }
 }
 
@@ -103,14 +104,30 @@ impl<H: Host> Partition<H> {
     pub(super) fn note_shares(&self, entry: &Entry) {
         // What this build cannot read is refused with the directory, or by the leader that would write it.
         let Ok(Some(command)) = Command::decode(&entry.data) else { return };
-        self.sharing.shares.borrow_mut().apply(&command);
         let mut lendings = self.sharing.lendings.borrow_mut();
         match &command {
             Command::Settle(settle) => {
                 lendings.get_mut(&settle.name).into_iter().for_each(|lending| lending.note(settle));
             }
-            Command::Close { name } => drop(lendings.remove(name)),
-            Command::Open { .. } => {}
+            Command::Open { name, takes, .. } if self.has_share(name, *takes) => {}
+            Command::Open { name, .. } => drop(lendings.remove(name)),
+            Command::Close { name } => {
+                drop((lendings.remove(name), self.sharing.terms.borrow_mut().remove(name)))
+            }
+        }
+        self.sharing.shares.borrow_mut().apply(&command);
+    }
+
+    /// Whether a share group is there, and takes if it shall.
+    pub(crate) fn has_share(&self, name: &str, takes: bool) -> bool {
+        self.sharing.shares.borrow().has(name, takes)
+    }
+
+    /// These are a share group's terms from now on.
+    pub(crate) fn note_terms(&self, share: &Share) {
+        let mut terms = self.sharing.terms.borrow_mut();
+        if terms.get(&share.name).copied().unwrap_or_default() != share.terms {
+            terms.insert(share.name.clone(), share.terms);
         }
     }
 
@@ -122,7 +139,7 @@ impl<H: Host> Partition<H> {
     /// Where the log start shall be by what is settled.
     pub(crate) fn settled_to(&self) -> Offset {
         let shares = self.sharing.shares.borrow();
-        let takes = shares.iter().filter(|(_, ledger)| ledger.takes());
+        let takes = shares.iter().filter(|(_, ledger)| ledger.takes() && self.settings().is_queue());
         takes.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
@@ -150,12 +167,8 @@ impl<H: Host> Partition<H> {
         let lending = lendings.get_mut(share).expect("it was just made");
         let wanted = Wanted { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
-        let rules = Rules {
-            deliveries_max: settings.deliveries_max(),
-            retry_ms: settings.retry_ms(),
-            lock: settings.lock(),
-            window: SHARE_WINDOW_RECORDS,
-        };
+        let terms = self.sharing.terms.borrow().get(share).copied().unwrap_or_default();
+        let rules = Rules::of(&terms, (ledger.takes() && settings.is_queue()).then_some(&settings));
         Ok(Some(look(lending, &wanted, &rules)))
     }
 

@@ -13,6 +13,7 @@ mod consumer;
 mod coordinator;
 mod group;
 mod member;
+mod share_group;
 mod subscribed;
 #[cfg(test)]
 mod tests;
@@ -28,3 +29,7 @@ pub use ask::{
 pub use consumer::Assigned;
 pub use coordinator::{Coordinator, Effect, Now, Settings, Why, check_named, unknown_group};
 pub use member::Call;
+pub use share_group::{
+    AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, ShareMembers, ShareSetting,
+};

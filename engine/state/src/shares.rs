@@ -6,13 +6,15 @@ mod command;
 mod ledger;
 mod lending;
 mod snapshot;
+mod terms;
 #[cfg(test)]
 mod tests;
 
 pub use command::{Command, Settle};
 pub use ledger::{Fate, Ledger, Reason};
-pub use lending::{Counts, Holder, Lending, Lent, Member, Rules, Verdict, Wanted};
+pub use lending::{Counts, Holder, Lending, Lent, Member, Verdict, Wanted};
 pub use snapshot::{join, split};
+pub use terms::{Rules, Share, Start, Terms};
 
 use std::collections::BTreeMap;
 
@@ -33,6 +35,12 @@ impl Shares {
         self.ledgers.get(name)
     }
 
+    /// Whether one is there, and takes if it shall. When a topic becomes a queue its group begins anew: what that has passed by as a
+    /// mere reader must not be deleted.
+    pub fn has(&self, name: &str, takes: bool) -> bool {
+        self.get(name).is_some_and(|known| known.takes() || !takes)
+    }
+
     /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Ledger)> {
         self.ledgers.iter().map(|(name, ledger)| (&**name, ledger))
@@ -42,7 +50,9 @@ impl Shares {
     pub fn apply(&mut self, command: &Command) {
         match command {
             Command::Open { name, start, takes } => {
-                self.ledgers.entry(name.clone()).or_insert_with(|| Ledger::new(*start, *takes));
+                if !self.has(name, *takes) {
+                    self.ledgers.insert(name.clone(), Ledger::new(*start, *takes));
+                }
             }
             Command::Settle(settle) => {
                 if let Some(ledger) = self.ledgers.get_mut(&settle.name) {

@@ -9,6 +9,7 @@ mod gaps;
 mod inquiries;
 mod letters;
 mod queue;
+mod share;
 
 pub use fetch::REFUSED_WAIT;
 

@@ -15,6 +15,7 @@ mod parcel;
 mod queue;
 mod request;
 mod router;
+mod share;
 
 pub use desk::{Desk, REFUSED_WAIT};
 pub use fetching::{FetchBounds, Ticket, only};
@@ -28,3 +29,4 @@ pub use request::{
     Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router};
+pub use share::{CountShared, ResetShared, SettleShared, ShareWish, SharedRecords, TakeShared};

@@ -262,7 +262,7 @@ impl<H: Host> Router<H> {
 }
 
 /// Whether another moment, or another leader, will do.
-fn is_passing(error: &Error) -> bool {
+pub(crate) fn is_passing(error: &Error) -> bool {
     matches!(error.code, Code::NotReady | Code::NotLeader)
 }
 
@@ -278,6 +278,8 @@ fn may_repeat(request: &AnyRequest) -> bool {
                 | Ask::DescribeGroups(_)
                 | Ask::ListConsumerGroups(_)
                 | Ask::DescribeConsumerGroups(_)
+                | Ask::DescribeShareGroups(_)
+                | Ask::AlterShareGroup(_)
         ),
         _ => false,
     }

@@ -147,6 +147,10 @@ kinds! {
     15 SettleLent;
     16 LeaveQueue;
     17 CountQueues;
+    18 TakeShared;
+    19 SettleShared;
+    20 CountShared;
+    21 ResetShared;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;
@@ -168,6 +172,9 @@ kinds! {
         74 ConsumerHeartbeat;
         75 ListConsumerGroups;
         76 DescribeConsumerGroups;
+        77 ShareHeartbeat;
+        78 DescribeShareGroups;
+        79 AlterShareGroup;
     }
 }
 

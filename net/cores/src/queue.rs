@@ -10,6 +10,7 @@ use flumen_io::local::{Either, select2};
 use flumen_model::{GroupId, NodeId, Offset, Result, ShardId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::future::Future;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Asks for records of a queue that become the worker's own for a while. Answered with what is free in the first of the partitions
@@ -50,6 +51,12 @@ pub struct SettleLent {
     pub member: Member,
     /// The first offset, the one behind the last, and what is said of them.
     pub spoken: Vec<(Offset, Offset, Verdict)>,
+}
+
+impl SettleLent {
+    pub(crate) fn ranges(&self) -> Vec<(Range<Offset>, Verdict)> {
+        self.spoken.iter().map(|&(first, end, verdict)| (first..end, verdict)).collect()
+    }
 }
 
 /// A line to workers has ended: others get what went over it.

@@ -5,6 +5,7 @@
 use crate::desk::Desk;
 use crate::fetching::Ticket;
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
+use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
@@ -291,6 +292,10 @@ requests! {
     SettleLent(SettleLent) -> (), by settle_lent;
     LeaveQueue(LeaveQueue) -> (), by leave_queue;
     CountQueues(CountQueues) -> Vec<Result<QueueStanding>>, by count_queues;
+    TakeShared(TakeShared) -> SharedRecords, by take_shared;
+    SettleShared(SettleShared) -> (), by settle_shared;
+    CountShared(CountShared) -> Vec<Result<Option<QueueStanding>>>, by count_shared;
+    ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
     // Of the controller.
     CreateTopic(CreateTopic) -> (), by create_topic;
     GrowTopic(GrowTopic) -> (), by grow_topic;

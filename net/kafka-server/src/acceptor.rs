@@ -3,6 +3,7 @@
 
 use crate::session::Session;
 use crate::setup::Setup;
+use crate::share_session::ShareSessions;
 use bytes::BytesMut;
 use flumen_engine::Shard;
 use flumen_io::{Host, Listener, Stream};
@@ -47,6 +48,7 @@ pub(crate) struct Luggage {
     pub(crate) client: String,
     pub(crate) moves: u32,
     pub(crate) session: Option<Session>,
+    pub(crate) share_sessions: ShareSessions,
 }
 
 /// Accepts until the listener closes, up to `connections_max` of the whole node. `shard` is one of this core's. `send`

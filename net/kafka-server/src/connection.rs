@@ -10,6 +10,7 @@ use crate::pull::Pull;
 use crate::server::Server;
 use crate::session::Session;
 use crate::setup::Setup;
+use crate::share_session::ShareSessions;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::Router;
 use flumen_engine::Shard;
@@ -40,6 +41,9 @@ pub(crate) struct Connection<H: Host> {
     pull: RefCell<Pull>,
     /// Its fetch session, with the memory that is counted for it.
     pub(crate) session: RefCell<Option<(Session, Share)>>,
+    /// Its share sessions, and the memory that is counted for them.
+    pub(crate) share_sessions: RefCell<ShareSessions>,
+    pub(crate) share_room: RefCell<Share>,
     /// Its last fetch brought nothing but refusals.
     pub(crate) was_refused: Cell<bool>,
     /// Appends under way that have no answer.
@@ -59,6 +63,8 @@ impl<H: Host> Connection<H> {
     pub(crate) fn new(server: Rc<Server<H>>, setup: Arc<Setup>, stream: H::Stream, moves: u32) -> Rc<Self> {
         let active = Cell::new(server.host().now());
         Rc::new(Connection {
+            share_sessions: RefCell::default(),
+            share_room: RefCell::new(server.session_room()),
             server,
             setup,
             stream,
@@ -164,7 +170,9 @@ impl<H: Host> Connection<H> {
             let (software, client) = (self.software.take(), self.client.take());
             let moves = self.pull.borrow().moves() + 1;
             let session = self.session.take().map(|(session, _)| session);
-            self.leaving.replace(Some((core, Luggage { received, software, client, moves, session })));
+            let share_sessions = self.share_sessions.take();
+            let luggage = Luggage { received, software, client, moves, session, share_sessions };
+            self.leaving.replace(Some((core, luggage)));
             self.writable.notify_one();
         }
     }

@@ -12,6 +12,8 @@ mod placement;
 mod positions;
 mod produce;
 mod records;
+mod share_fetch;
+mod share_groups;
 mod topics;
 
 use crate::connection::Connection;
@@ -22,8 +24,9 @@ use flumen_engine::metadata::{Partition, Topic};
 use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_kafka::messages::TopicName;
+use flumen_kafka::share::Refusal;
 use flumen_kafka::{Api, Header, StrBytes, TopicRef, codes, decode, encode_reply};
-use flumen_model::{GroupId, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{Error, GroupId, PartitionNumber, Result, ShardId, TopicId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -81,13 +84,19 @@ impl<H: Host> Connection<H> {
             Api::DeleteTopics => cold!(delete_topics, await),
             Api::CreatePartitions => cold!(create_partitions, await),
             Api::DeleteRecords => cold!(delete_records, await),
-            Api::DescribeConfigs => cold!(describe_configs),
+            Api::DescribeConfigs => cold!(describe_configs, await),
             Api::AlterConfigs => cold!(alter_configs, await),
             Api::IncrementalAlterConfigs => cold!(alter_configs_incrementally, await),
             Api::DescribeLogDirs => cold!(describe_disk, await),
             Api::DescribeCluster => cold!(describe_cluster),
             Api::DescribeProducers => cold!(describe_producers, await),
             Api::DescribeTopicPartitions => cold!(describe_topic_partitions, await),
+            Api::ShareFetch | Api::ShareAcknowledge => return self.share(header, &body).await,
+            Api::ShareGroupHeartbeat => cold!(share_heartbeat, await),
+            Api::ShareGroupDescribe => cold!(describe_share_groups, await),
+            Api::DescribeShareGroupOffsets => self.describe_share_offsets(header, body).await?,
+            Api::AlterShareGroupOffsets => cold!(alter_share_offsets, await),
+            Api::DeleteShareGroupOffsets => cold!(delete_share_offsets, await),
         };
         Ok(vec![answer])
     }
@@ -204,6 +213,11 @@ fn name_of(topic: &Topic) -> TopicName {
 fn outcome<T>(api: Api, result: &Result<T>) -> (i16, Option<StrBytes>) {
     let message = result.as_ref().err().map(|error| text(error.message.as_str()));
     (code_of(api, result), message)
+}
+
+/// The same of an error, for answers that are written by hand.
+fn refusal(api: Api, error: &Error) -> Refusal {
+    Refusal(code_on(api, error), Some(error.message.clone()))
 }
 
 /// The code alone.

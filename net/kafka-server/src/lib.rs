@@ -14,6 +14,7 @@ mod reader;
 mod server;
 mod session;
 mod setup;
+mod share_session;
 
 use flumen_kafka::Api;
 use flumen_model::Error;

@@ -35,6 +35,9 @@ impl<H: Host> Connection<H> {
         if self.leaving.borrow().is_none() {
             self.close();
         }
+        for session in self.share_sessions.take().into_all() {
+            self.end_share_session(session).await;
+        }
     }
 
     async fn read_all(self: &Rc<Self>, mut received: BytesMut) -> Result<()> {

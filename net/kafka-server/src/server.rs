@@ -73,9 +73,14 @@ impl<H: Host> Server<H> {
         self.sessions.get()
     }
 
+    /// No room yet, of that which sessions have.
+    pub(crate) fn session_room(&self) -> Share {
+        self.session_budget.share()
+    }
+
     /// Finds room for a fetch session. Without room a client goes on naming all that it wants.
     pub(crate) fn keep(&self, session: Session) -> Option<(Session, Share)> {
-        let mut share = self.session_budget.share();
+        let mut share = self.session_room();
         share.resize(session.bytes()).then_some((session, share))
     }
 
@@ -90,7 +95,7 @@ impl<H: Host> Server<H> {
 
     fn serve(self: &Rc<Self>, arrival: Arrival<H::Parts>) {
         let Arrival { parts, setup, seat, luggage } = arrival;
-        let Luggage { received, software, client, moves, session } = luggage;
+        let Luggage { received, software, client, moves, session, share_sessions } = luggage;
         let stream = match self.host().adopt(parts) {
             Ok(stream) => stream,
             Err(error) => return tracing::warn!(%error, "a connection was lost on its way to its core"),
@@ -99,6 +104,9 @@ impl<H: Host> Server<H> {
         connection.software.replace(software);
         connection.client.replace(client);
         connection.session.replace(session.and_then(|session| self.keep(session)));
+        // Without room here they end with their next requests.
+        connection.share_room.borrow_mut().resize(share_sessions.bytes());
+        connection.share_sessions.replace(share_sessions);
         self.connections.borrow_mut().push(Rc::downgrade(&connection));
         drop(self.host().spawn(connection.clone().run_reader(received)));
         let this = self.clone();

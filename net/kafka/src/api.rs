@@ -124,6 +124,20 @@ apis! {
     ConsumerGroupDescribe = 69, 0 to 1 of 1, flexible 0, COLD, CONSUMER_GROUP_DESCRIBE, "";
     /// Topics with their partitions, a page at a time.
     DescribeTopicPartitions = 75, 0 to 0 of 0, flexible 0, COLD, DESCRIBE_TOPIC_PARTITIONS, "";
+    /// What a member of a share group says of itself (KIP-932).
+    ShareGroupHeartbeat = 76, 1 to 1 of 1, flexible 0, COLD, SHARE_GROUP_HEARTBEAT, "";
+    /// Share groups with their members.
+    ShareGroupDescribe = 77, 1 to 1 of 1, flexible 0, COLD, CONSUMER_GROUP_DESCRIBE, "";
+    /// Settles records of a share group, and takes more.
+    ShareFetch = 78, 1 to 2 of 2, flexible 0, COLD, BY_HAND, "";
+    /// Settles records of a share group.
+    ShareAcknowledge = 79, 1 to 2 of 2, flexible 0, COLD, BY_HAND, "";
+    /// How far share groups have come.
+    DescribeShareGroupOffsets = 90, 0 to 1 of 1, flexible 0, COLD, DESCRIBE_SHARE_GROUP_OFFSETS, "";
+    /// Has a share group begin elsewhere.
+    AlterShareGroupOffsets = 91, 0 to 0 of 0, flexible 0, COLD, ALTER_SHARE_GROUP_OFFSETS, "";
+    /// Has topics forget a share group.
+    DeleteShareGroupOffsets = 92, 0 to 0 of 0, flexible 0, COLD, DELETE_SHARE_GROUP_OFFSETS, "";
 }
 
 impl Api {

@@ -1,5 +1,7 @@
 //! One request of each API with something in every list, as a client writes it in a version: for tests and fuzzing.
 
+mod share;
+
 use crate::messages::*;
 use crate::{Api, Header, StrBytes};
 use bytes::Bytes;
@@ -66,6 +68,13 @@ pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
             body(&request.with_group_ids(vec![GroupId(text("billing"))]), version)
         }
         Api::DescribeTopicPartitions => describe_topic_partitions(version),
+        Api::ShareGroupHeartbeat => share::heartbeat(),
+        Api::ShareGroupDescribe => share::describe(),
+        Api::ShareFetch => share::fetch(version),
+        Api::ShareAcknowledge => share::acknowledge(version),
+        Api::DescribeShareGroupOffsets => share::describe_offsets(),
+        Api::AlterShareGroupOffsets => share::alter_offsets(),
+        Api::DeleteShareGroupOffsets => share::delete_offsets(),
     }
 }
 

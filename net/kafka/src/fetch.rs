@@ -93,7 +93,8 @@ impl FetchRequest {
         let topics = (0..reader.count(1)?.unwrap_or(0))
             .map(|_| FetchTopic::read(&mut reader, version))
             .collect::<Result<_>>()?;
-        let forgotten = if version >= 7 { read_forgotten(&mut reader, version)? } else { Vec::new() };
+        let name = |reader: &mut Reader<'_>| TopicRef::read(reader, version >= IDS_FROM);
+        let forgotten = if version >= 7 { read_forgotten(&mut reader, name)? } else { Vec::new() };
         if version >= 11 {
             let _rack = reader.text()?;
         }
@@ -152,9 +153,13 @@ impl FetchPartition {
     }
 }
 
-fn read_forgotten(reader: &mut Reader<'_>, version: i16) -> Result<Vec<(TopicRef, Vec<i32>)>> {
+/// Partitions that a session shall read no more, each topic as `name` reads it.
+pub(crate) fn read_forgotten<T>(
+    reader: &mut Reader<'_>,
+    name: impl Fn(&mut Reader<'_>) -> Result<T>,
+) -> Result<Vec<(T, Vec<i32>)>> {
     let topic = |reader: &mut Reader<'_>| {
-        let topic = TopicRef::read(reader, version >= IDS_FROM)?;
+        let topic = name(reader)?;
         let numbers =
             (0..reader.count_of(4, 4)?.unwrap_or(0)).map(|_| reader.i32()).collect::<Result<_>>()?;
         reader.skip_tags()?;

@@ -6,6 +6,8 @@ use crate::fetch::FetchRequest;
 use crate::messages::*;
 use crate::produce::ProduceRequest;
 use crate::request::{Frame, Header, Opened, decode, open};
+use crate::share::ShareRequest;
+use crate::share_offsets;
 use bytes::{Bytes, BytesMut};
 use flumen_model::Result;
 
@@ -67,6 +69,12 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
         Api::DescribeCluster => drop(decode::<DescribeClusterRequest>(header, body)?),
         Api::DescribeProducers => drop(decode::<DescribeProducersRequest>(header, body)?),
         Api::DescribeTopicPartitions => drop(decode::<DescribeTopicPartitionsRequest>(header, body)?),
+        Api::ShareGroupHeartbeat => drop(decode::<ShareGroupHeartbeatRequest>(header, body)?),
+        Api::ShareGroupDescribe => drop(decode::<ShareGroupDescribeRequest>(header, body)?),
+        Api::AlterShareGroupOffsets => drop(decode::<AlterShareGroupOffsetsRequest>(header, body)?),
+        Api::DeleteShareGroupOffsets => drop(decode::<DeleteShareGroupOffsetsRequest>(header, body)?),
+        Api::ShareFetch | Api::ShareAcknowledge => drop(ShareRequest::read(header, &body)?),
+        Api::DescribeShareGroupOffsets => drop(share_offsets::read(header, body)?),
     }
     Ok(())
 }

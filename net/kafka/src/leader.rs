@@ -43,16 +43,21 @@ impl Writer {
             return self.no_tags();
         }
         let mut field = Writer { out: Default::default(), flexible: true };
-        field.length(endpoints.len());
-        for Endpoint { broker, host, port } in endpoints {
-            field.out.put_i32(*broker);
-            field.text(Some(host));
-            field.out.put_i32(i32::from(*port));
-            // No rack.
-            field.text(None);
-            field.no_tags();
-        }
+        field.endpoint_list(endpoints);
         [1, 0, field.out.len() as u32].into_iter().for_each(|number| self.varint(number));
         self.out.put_slice(&field.out);
+    }
+
+    /// The same as a field of its own.
+    pub(crate) fn endpoint_list(&mut self, endpoints: &[Endpoint<'_>]) {
+        self.length(endpoints.len());
+        for Endpoint { broker, host, port } in endpoints {
+            self.out.put_i32(*broker);
+            self.text(Some(host));
+            self.out.put_i32(i32::from(*port));
+            // No rack.
+            self.text(None);
+            self.no_tags();
+        }
     }
 }

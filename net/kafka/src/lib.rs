@@ -17,6 +17,8 @@ mod reader;
 pub mod request;
 mod shape;
 mod shapes;
+pub mod share;
+pub mod share_offsets;
 mod topic;
 mod writer;
 
@@ -70,4 +72,10 @@ pub mod codes {
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     /// The endpoints of controllers were asked of a broker (KIP-919).
     pub const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
+    /// The share session is not known (KIP-932).
+    pub const SHARE_SESSION_NOT_FOUND: i16 = 122;
+    /// A request of a share session that is not the next one.
+    pub const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
+    /// There is no room for another share session.
+    pub const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 }

@@ -118,3 +118,10 @@ pub(crate) const CONSUMER_GROUP_HEARTBEAT: &[Field] = &[
     of(Each(&[of(UUID), of(Many(&I32))])),
 ];
 pub(crate) const CONSUMER_GROUP_DESCRIBE: &[Field] = &[of(Many(&Text)), of(BOOL)];
+
+pub(crate) const SHARE_GROUP_HEARTBEAT: &[Field] = &[of(Text), of(Text), of(I32), of(Text), of(Many(&Text))];
+pub(crate) const DESCRIBE_SHARE_GROUP_OFFSETS: &[Field] =
+    &[of(Each(&[of(Text), of(Each(&[of(Text), of(Many(&I32))]))]))];
+pub(crate) const ALTER_SHARE_GROUP_OFFSETS: &[Field] =
+    &[of(Text), of(Each(&[of(Text), of(Each(&[of(I32), of(I64)]))]))];
+pub(crate) const DELETE_SHARE_GROUP_OFFSETS: &[Field] = &[of(Text), of(Each(&[of(Text)]))];

@@ -21,6 +21,10 @@ pub enum Feature {
     Cluster = 4,
     /// Topics that are queues. A cluster finalizes it first, under the same bit.
     Queues = 8,
+    /// Kafka's share groups. Finalized like queues.
+    ShareGroups = 16,
+    /// Queues with a delay. Finalized like queues.
+    Delays = 32,
 }
 
 /// What every release reads that can be a member of a cluster: nodes need not tell each other of it.
@@ -28,7 +32,8 @@ pub const FEATURES_OF_MEMBERS: u64 =
     Feature::LargeBatches as u64 | Feature::SettingsAsText as u64 | Feature::Cluster as u64;
 
 /// Feature bits that this build knows.
-pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS | Feature::Queues as u64;
+pub const FEATURES_KNOWN: u64 =
+    FEATURES_OF_MEMBERS | Feature::Queues as u64 | Feature::ShareGroups as u64 | Feature::Delays as u64;
 
 /// How long a core waits for another that writes the superblock.
 const TURN_EVERY: Duration = Duration::from_millis(1);
@@ -36,7 +41,9 @@ const TURN_EVERY: Duration = Duration::from_millis(1);
 impl Feature {
     /// Those of some bits that a cluster finalizes, and that this build knows.
     pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
-        [Feature::Queues].into_iter().filter(move |feature| bits & *feature as u64 != 0)
+        [Feature::Queues, Feature::ShareGroups, Feature::Delays]
+            .into_iter()
+            .filter(move |feature| bits & *feature as u64 != 0)
     }
 
     /// What it is, for a person.
@@ -46,6 +53,8 @@ impl Feature {
             Feature::SettingsAsText => "topic settings that are lists",
             Feature::Cluster => "a cluster's member",
             Feature::Queues => "queues",
+            Feature::ShareGroups => "share groups",
+            Feature::Delays => "delays of queues",
         }
     }
 }

@@ -6,16 +6,16 @@ use super::Code::{self, *};
 /// Another moment or another node will do.
 const PASSING: &[Code] = &[NotReady, Busy, Timeout, NotLeader, WrongShard, LogFailed, Closed];
 
-/// A partition's leader answers these keys: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch and
-/// DescribeProducers.
-const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61];
+/// A partition's leader answers these keys: Produce, Fetch, ListOffsets, DeleteRecords, OffsetForLeaderEpoch,
+/// DescribeProducers, ShareFetch and ShareAcknowledge.
+const LEADER: &[i16] = &[PRODUCE, FETCH, LIST_OFFSETS, 21, 23, 61, SHARE_FETCH, SHARE_ACKNOWLEDGE];
 /// The controller: CreateTopics, DeleteTopics, AlterConfigs, CreatePartitions and IncrementalAlterConfigs.
 const CONTROLLER: &[i16] = &[19, 20, 33, 37, 44];
-/// A coordinator, to whoever is in a group already: Heartbeat, LeaveGroup, SyncGroup and ConsumerGroupHeartbeat.
-const MEMBER: &[i16] = &[12, 13, 14, CONSUMER_HEARTBEAT];
+/// A coordinator, to whoever is in a group already: Heartbeat, LeaveGroup, SyncGroup and the newer heartbeats.
+const MEMBER: &[i16] = &[12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT];
 /// A coordinator, to all others: OffsetCommit, OffsetFetch, FindCoordinator, JoinGroup, DescribeGroups, ListGroups,
-/// DeleteGroups, OffsetDelete and ConsumerGroupDescribe.
-const COORDINATOR: &[i16] = &[OFFSET_COMMIT, 9, 10, JOIN_GROUP, 15, 16, 42, 47, 69];
+/// DeleteGroups, OffsetDelete, ConsumerGroupDescribe, and what admins ask of share groups.
+const COORDINATOR: &[i16] = &[OFFSET_COMMIT, 9, 10, JOIN_GROUP, 15, 16, 42, 47, 69, 77, 90, 91, 92];
 /// Metadata and DescribeTopicPartitions.
 const METADATA: &[i16] = &[3, 75];
 const PRODUCE: i16 = 0;
@@ -25,6 +25,9 @@ const OFFSET_COMMIT: i16 = 8;
 const JOIN_GROUP: i16 = 11;
 const INIT_PRODUCER_ID: i16 = 22;
 const CONSUMER_HEARTBEAT: i16 = 68;
+const SHARE_HEARTBEAT: i16 = 76;
+const SHARE_FETCH: i16 = 78;
+const SHARE_ACKNOWLEDGE: i16 = 79;
 const ANY: &[i16] = &[];
 
 /// Where the usual number misleads: the errors, the APIs by key, and their number. The first row that fits holds.
@@ -41,24 +44,27 @@ const BY_API: &[(&[Code], &[i16], i16)] = &[
     // it what they wanted.
     (PASSING, COORDINATOR, 14),
     // GROUP_MAX_SIZE_REACHED and INVALID_COMMIT_OFFSET_SIZE: clients tell their users, and do not try again.
-    (&[LimitReached], &[JOIN_GROUP, 12, 13, 14, CONSUMER_HEARTBEAT], 81),
+    (&[LimitReached], &[JOIN_GROUP, 12, 13, 14, CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 81),
     // NOT_COORDINATOR: any word that is not made for this API is a consumer's end.
-    (&[DiskFull, Corrupt, RebalanceInProgress], &[CONSUMER_HEARTBEAT], 16),
+    (&[DiskFull, Corrupt, RebalanceInProgress], &[CONSUMER_HEARTBEAT, SHARE_HEARTBEAT], 16),
     (&[LimitReached], &[OFFSET_COMMIT], 28),
     // COORDINATOR_LOAD_IN_PROGRESS: for 15 and 16 an idempotent producer would look for a coordinator of transactions.
     (PASSING, &[INIT_PRODUCER_ID], 14),
     // LEADER_NOT_AVAILABLE.
     (PASSING, METADATA, 5),
     // CORRUPT_MESSAGE tells the application; with 56 a consumer asks again for ever without a word.
-    (&[Corrupt], &[FETCH], 2),
-    (&[ReadFailed, DiskFull], &[FETCH], 6),
+    (&[Corrupt], &[FETCH, SHARE_FETCH], 2),
+    (&[ReadFailed, DiskFull], &[FETCH, SHARE_FETCH], 6),
     // UNKNOWN_SERVER_ERROR is logged and asked again; any other word for it is Java's consumer's end.
-    (&[InvalidRequest, Unsupported], &[FETCH], -1),
+    (&[InvalidRequest, Unsupported], &[FETCH, SHARE_FETCH], -1),
+    (&[LimitReached, UnknownSubscription], &[SHARE_FETCH], -1),
+    // INVALID_RECORD_STATE: nothing is lent in the name of a group that has never taken anything.
+    (&[UnknownSubscription], &[SHARE_ACKNOWLEDGE], 121),
     // UNSUPPORTED_COMPRESSION_TYPE: a batch with a codec that nobody knows.
     (&[Unsupported], &[PRODUCE], 76),
     // UNSUPPORTED_VERSION is right for a special time that is not known, and for a coordinator that does not share partitions
     // yet; elsewhere it would be taken for a missing API.
-    (&[Unsupported], &[LIST_OFFSETS, CONSUMER_HEARTBEAT, 69], 35),
+    (&[Unsupported], &[LIST_OFFSETS, CONSUMER_HEARTBEAT, 69, SHARE_HEARTBEAT, 77], 35),
     (&[Unsupported], ANY, 42),
 ];
 
@@ -174,6 +180,14 @@ mod tests {
         (68, "ConsumerGroupHeartbeat", CONSUMERS, &[16, 24, 25, 35, 42, 69, 81, 82, 110, 111, 112, 128]),
         (69, "ConsumerGroupDescribe", &[UnknownSubscription, InvalidGroup], &[14, 24, 35, 42, 56, 69]),
         (75, "DescribeTopicPartitions", &[UnknownTopic, InvalidName], &[3, 5, 17, 42, 56]),
+        (
+            76,
+            "ShareGroupHeartbeat",
+            &[UnknownMember, FencedMemberEpoch, LimitReached],
+            &[16, 25, 35, 42, 81, 110],
+        ),
+        (78, "ShareFetch", &[ReadFailed, UnknownTopic, LimitReached, UnknownSubscription], &[-1, 2, 3, 6]),
+        (79, "ShareAcknowledge", &[UnknownTopic, NotLent, UnknownSubscription], &[3, 6, 42, 56, 121]),
     ];
 
     #[test]

@@ -20,6 +20,12 @@ pub const STATE_COMMAND_BYTES_MAX: usize = 3584 * 1024;
 pub const GROUP_PROTOCOLS_MAX: usize = 64;
 /// Offsets of a queue from its first unsettled record to the last that a worker may have: bounds what its leader keeps.
 pub const SHARE_WINDOW_RECORDS: u64 = 10_000;
+/// The same for a share group that owns no queue, unless it says otherwise, and the most that it may say; both are Kafka's.
+pub const SHARE_GROUP_WINDOW_RECORDS: (u64, u64) = (2_000, 4_000);
+/// Share groups that read one partition, beside a queue's own: what each has settled is a part of the partition's checkpoint.
+pub const SHARE_GROUPS_PER_PARTITION_MAX: usize = 100;
+/// So many members of a share group all get every partition of a topic; more take turns, so that each partition has about as many.
+pub const SHARE_MEMBERS_PER_PARTITION: usize = 100;
 /// A consumer whose partitions the coordinator shares is gone when it was not heard of for this long; Kafka's
 /// `group.consumer.session.timeout.ms`.
 pub const CONSUMER_SESSION_MS: i32 = 45_000;

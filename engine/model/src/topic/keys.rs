@@ -33,10 +33,11 @@ pub(super) enum Key {
     DeliveriesMax,
     RetryMs,
     LockMs,
+    DelayMs,
 }
 
 /// The newest row is the last.
-pub(super) const SETTING_COUNT: usize = Key::LockMs as usize + 1;
+pub(super) const SETTING_COUNT: usize = Key::DelayMs as usize + 1;
 
 /// Kafka's type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -254,6 +255,14 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         number: 48,
         values: Values::Number { min: 100, max: DAY_MS / 2 },
         preset: Preset::Fixed(30_000),
+    },
+    Setting {
+        key: "queue.delay.ms",
+        about: "No worker gets a queue's record until this many milliseconds after the time of its batch.",
+        has_effect: true,
+        number: 49,
+        values: Values::Number { min: 0, max: 366 * DAY_MS },
+        preset: Preset::Fixed(0),
     },
 ];
 

@@ -2,6 +2,9 @@
 //! own answer; a refusal is an error whose code has Kafka's number ([`flumen_model::Code::kafka`]).
 
 use super::consumer::Assigned;
+use super::share_group::{
+    AlterShareGroup, DescribeShareGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+};
 use crate::positions::{Entry, Position, Protocol};
 use bytes::Bytes;
 use flumen_model::{PartitionNumber, Result, TopicId};
@@ -459,4 +462,7 @@ questions! {
     ConsumerHeartbeat -> Heard;
     ListConsumerGroups -> Vec<(Box<str>, ConsumerStatus)>;
     DescribeConsumerGroups -> Vec<Result<ConsumerGroupDescription>>;
+    ShareHeartbeat -> Heard;
+    DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
+    AlterShareGroup -> ShareGroup;
 }

@@ -117,6 +117,11 @@ impl GroupMember {
 }
 
 impl Generation {
+    /// Whether it stands for a share group: no other one has a leader and no members.
+    pub fn is_of_share_group(&self) -> bool {
+        self.members.is_empty() && &*self.leader == crate::groups::SHARE
+    }
+
     /// That of a group whose consumers only commit: it never had members.
     pub fn of_nobody(since: UnixMillis) -> Generation {
         let (protocol_type, protocol, leader) = Default::default();

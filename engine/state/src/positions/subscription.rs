@@ -117,9 +117,10 @@ impl Subscription {
 
     /// Whether it is a consumer group that nobody uses any more: without members and commits for so long, or without
     /// members and positions. A native subscription, which never had a generation, is its owner's to delete; where only the
-    /// name can tell, one that no native subscription may have does.
+    /// name can tell, one that no native subscription may have does. A share group stays, too.
     pub fn is_unused(&self, name: &SubscriptionName, now: UnixMillis, unused_ms: u64) -> bool {
-        if self.has_members() || (self.generation.is_none() && name.is_plain()) {
+        let is_shared = self.generation().is_some_and(Generation::is_of_share_group);
+        if is_shared || self.has_members() || (self.generation.is_none() && name.is_plain()) {
             return false;
         }
         let emptied = self.generation().map_or(self.used, |generation| generation.since);

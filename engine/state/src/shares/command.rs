@@ -14,7 +14,7 @@ const RUN_BYTES: usize = 8 + 8 + 1 + 1 + 8;
 /// A change of a partition's share groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Begins a group; one that is there stays as it is.
+    /// Begins a group; one that is there stays as it is, unless it only takes from now on.
     Open {
         /// Its name.
         name: Box<str>,

@@ -2,7 +2,7 @@
 //! what the ledger says: all that was lent is free again then, and may come a second time. Nothing is decided here for good:
 //! fates are planned, committed as a command, and noted when that has happened.
 
-use super::{Fate, Ledger, Reason, Settle};
+use super::{Fate, Ledger, Reason, Rules, Settle};
 use crate::groups::Now;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The longest wait between two deliveries that nobody asked for.
 const RETRY_MS_MAX: u64 = 60_000;
+/// Due by every clock, also by one that is set back and by that of the next leader.
+const AT_ONCE: UnixMillis = UnixMillis(0);
 /// So often delivered, a record is lent alone.
 const ALONE_AFTER: u8 = 2;
 /// So long a record may be held in all, however often that is renewed: it holds up the deletion of all behind it.
@@ -42,6 +44,13 @@ pub struct Lent {
     pub deliveries: u8,
 }
 
+impl Lent {
+    /// Whether it is lent alone, since it may be what ends its workers.
+    pub fn is_alone(&self) -> bool {
+        self.deliveries > ALONE_AFTER
+    }
+}
+
 /// What a worker says of records.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -55,19 +64,6 @@ pub enum Verdict {
     Renew,
     /// They were not looked at: that was no delivery.
     Return,
-}
-
-/// How a topic wants its records lent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
-    /// So often a record is delivered before it is given up.
-    pub deliveries_max: u8,
-    /// The wait before the second delivery; it doubles each time.
-    pub retry_ms: u64,
-    /// So long a record is lent before it is free again.
-    pub lock: Duration,
-    /// Offsets from the first unsettled record to the last that is lent.
-    pub window: u64,
 }
 
 /// What there is to lend.
@@ -90,7 +86,7 @@ pub struct Counts {
     pub ready: u64,
     /// Workers have them.
     pub lent: u64,
-    /// They were given back and wait for their next delivery.
+    /// They wait for the time of their next delivery.
     pub waiting: u64,
     /// They wait for their dead letters to be written.
     pub dead: u64,
@@ -129,6 +125,8 @@ pub struct Lending {
     slots: RangeMap<Offset, Slot>,
     /// From here on nothing was ever lent.
     next: Offset,
+    /// The first batch that was found too young to be lent, and its time.
+    young: Option<(Offset, UnixMillis)>,
 }
 
 impl Lending {
@@ -138,10 +136,10 @@ impl Lending {
         let lent = ledger.start()..next;
         if lent.start < lent.end {
             // Somebody had them, and may have done something with them.
-            let unknown = Slot::Free { deliveries: 1, due: UnixMillis(0) };
+            let unknown = Slot::Free { deliveries: 1, due: AT_ONCE };
             ledger.runs().gaps(&lent).for_each(|gap| slots.insert(gap, unknown));
         }
-        let mut lending = Lending { slots, next };
+        let mut lending = Lending { slots, next, young: None };
         ledger.runs().iter().for_each(|(range, fate)| lending.put(range.clone(), *fate));
         lending
     }
@@ -172,7 +170,47 @@ impl Lending {
     }
 
     fn fresh_end(&self, wanted: &Wanted, rules: &Rules) -> Offset {
-        wanted.end.min(wanted.start.max(wanted.log_start).plus(rules.window))
+        let end = self.delayed(wanted, rules).map_or(wanted.end, |(first, _)| first);
+        end.min(wanted.start.max(wanted.log_start).plus(rules.window))
+    }
+
+    /// Learns the times of batches, each by its first offset: nothing is lent from the first one on that must wait yet.
+    pub fn note_times(
+        &mut self,
+        batches: impl Iterator<Item = (Offset, UnixMillis)>,
+        wanted: &Wanted,
+        rules: &Rules,
+    ) {
+        if rules.delay_ms > 0 {
+            let mut fresh = batches.filter(|(first, _)| *first >= self.next);
+            let young = fresh.find(|(_, time)| later(*time, rules.delay_ms) > wanted.now.wall);
+            self.young = young.map(|(first, time)| (first.max(wanted.log_start), time)).or(self.young);
+        }
+    }
+
+    /// From where on records are known to wait for their first delivery, and until when.
+    fn delayed(&self, wanted: &Wanted, rules: &Rules) -> Option<(Offset, UnixMillis)> {
+        let (first, time) = self.young.filter(|(first, _)| *first >= self.next.max(wanted.log_start))?;
+        let due = later(time, rules.delay_ms);
+        (rules.delay_ms > 0 && due > wanted.now.wall).then_some((first, due))
+    }
+
+    /// Whether a record would be lent alone.
+    pub fn comes_alone(&self, offset: Offset) -> bool {
+        matches!(self.slots.get(&offset), Some(Slot::Free { deliveries: ALONE_AFTER.., .. }))
+    }
+
+    /// Refuses records that a worker does not have at this moment, as Kafka does. Of what is before the start it may say anything.
+    ///
+    /// # Errors
+    /// [`Code::NotLent`].
+    pub fn check_held(&self, member: Member, range: &Range<Offset>, wanted: &Wanted) -> Result<()> {
+        let open = range.start.max(wanted.start).max(wanted.log_start)..range.end;
+        let is_own = |slot: &Slot| matches!(slot, Slot::Lent { holder, .. } if holder.member == member);
+        let is_held = open.is_empty()
+            || (self.slots.gaps(&open).next().is_none()
+                && self.slots.overlapping(&open).all(|(_, slot)| is_own(slot)));
+        if is_held { Ok(()) } else { Err(not_lent(range)) }
     }
 
     /// Lends what is free of some records to a worker, `records_max` at most. What has come back twice is lent alone: it may be
@@ -298,15 +336,18 @@ impl Lending {
     }
 
     /// When there may be more to lend, or something to give up, without anybody doing anything.
-    pub fn next_change(&self, now: Now) -> Option<Mono> {
+    pub fn next_change(&self, wanted: &Wanted, rules: &Rules) -> Option<Mono> {
+        let now = wanted.now;
+        // No wait is longer than a request's, and a time may be any that a producer has named.
+        let at =
+            |due: UnixMillis| now.mono.plus(Duration::from_millis(due.0.abs_diff(now.wall.0)).min(HELD_MOST));
         let turn = |slot: &Slot| match slot {
             Slot::Lent { until, .. } => Some(*until),
-            Slot::Free { due, .. } if *due > now.wall => {
-                Some(now.mono.plus(Duration::from_millis((due.0 - now.wall.0) as u64)))
-            }
+            Slot::Free { due, .. } if *due > now.wall => Some(at(*due)),
             _ => None,
         };
-        self.slots.iter().filter_map(|(_, slot)| turn(slot)).min()
+        let delayed = self.delayed(wanted, rules).map(|(_, due)| at(due));
+        self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
 
     /// The first records that wait for their dead letters, but for those that are put off.
@@ -325,9 +366,11 @@ impl Lending {
     }
 
     /// How many records are where; `end` is that of what can be read.
-    pub fn counts(&self, wanted: &Wanted) -> Counts {
+    pub fn counts(&self, wanted: &Wanted, rules: &Rules) -> Counts {
         let fresh = wanted.end.0.saturating_sub(self.next.max(wanted.log_start).0);
-        let mut counts = Counts { ready: fresh, ..Counts::default() };
+        let waiting =
+            self.delayed(wanted, rules).map_or(0, |(first, _)| wanted.end.0.saturating_sub(first.0));
+        let mut counts = Counts { ready: fresh - waiting, waiting, ..Counts::default() };
         for (range, slot) in self.slots.iter() {
             let place = match slot {
                 slot if slot.is_free(wanted.now.wall) => &mut counts.ready,
@@ -343,20 +386,23 @@ impl Lending {
 
 /// What a verdict makes of records that were delivered so often.
 fn fate(verdict: Verdict, deliveries: u8, rules: &Rules, now: UnixMillis) -> Fate {
+    let given_up = |reason| if rules.has_letters { Fate::Dead { deliveries, reason } } else { Fate::Settled };
     let after = match verdict {
         Verdict::Accept => return Fate::Settled,
-        Verdict::Reject => return Fate::Dead { deliveries, reason: Reason::Rejected },
-        Verdict::Return => return Fate::Waits { deliveries: deliveries.saturating_sub(1), due: now },
-        _ if deliveries >= rules.deliveries_max => {
-            return Fate::Dead { deliveries, reason: Reason::UsedUp };
-        }
+        Verdict::Reject => return given_up(Reason::Rejected),
+        Verdict::Return => return Fate::Waits { deliveries: deliveries.saturating_sub(1), due: AT_ONCE },
+        _ if deliveries >= rules.deliveries_max => return given_up(Reason::UsedUp),
         Verdict::Release(Some(after)) => u64::from(after),
         Verdict::Release(None) | Verdict::Renew => {
             let doubled = rules.retry_ms.saturating_mul(1 << u32::from(deliveries.clamp(1, 32) - 1));
             doubled.min(RETRY_MS_MAX.max(rules.retry_ms))
         }
     };
-    Fate::Waits { deliveries, due: UnixMillis(now.0.saturating_add(after as i64)) }
+    Fate::Waits { deliveries, due: if after == 0 { AT_ONCE } else { later(now, after) } }
+}
+
+fn later(time: UnixMillis, ms: u64) -> UnixMillis {
+    UnixMillis(time.0.saturating_add_unsigned(ms))
 }
 
 fn not_lent(range: &Range<Offset>) -> Error {

@@ -8,7 +8,14 @@ use proptest::prelude::*;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-const RULES: Rules = Rules { deliveries_max: 3, retry_ms: 10, lock: Duration::from_millis(50), window: 40 };
+const RULES: Rules = Rules {
+    deliveries_max: 3,
+    delay_ms: 0,
+    retry_ms: 10,
+    lock: Duration::from_millis(50),
+    window: 40,
+    has_letters: true,
+};
 const RECORDS: u64 = 120;
 
 fn at(ms: u64) -> Now {

@@ -142,6 +142,13 @@ impl<H: Host> Desk<H> {
     }
 
     pub(crate) async fn ask_groups(self: Rc<Self>, ask: groups::Ask) -> Result<groups::Answer> {
-        self.shard.answer(ask).await
+        self.allow_share_groups(&ask).await?;
+        match ask {
+            groups::Ask::DeleteGroups(ask) => {
+                let deleted = each(ask.groups, async |group| self.delete_group(group).await).await;
+                deleted.map(groups::Answer::DeleteGroups)
+            }
+            ask => self.shard.answer(ask).await,
+        }
     }
 }

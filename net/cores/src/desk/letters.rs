@@ -69,7 +69,8 @@ impl<H: Host> Desk<H> {
                 written_to = record.offset.plus(1);
             }
         }
-        // What is written is not written again.
+        // What is written is not written again, and no letter is owed for offsets that a repair has left without records.
+        let written_to = if failed.is_none() { end } else { written_to };
         if written_to > dead.range.start {
             self.shard.bury(dead, written_to).await?;
         }

@@ -3,7 +3,9 @@
 use super::Desk;
 use super::fetch::Waiting;
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
-use flumen_engine::{Partition, Watcher};
+use crate::share::SharedRecords;
+use flumen_engine::shares::{Holder, Share};
+use flumen_engine::{Appetite, Partition, Taken, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_model::batch::Batches;
@@ -17,16 +19,32 @@ const TURN_PARTITIONS: usize = 64;
 /// A look at a partition's loans costs some microseconds.
 const PAUSE_LEAST: Duration = Duration::from_millis(1);
 
-/// What one look at the partitions has found.
-enum Look {
-    Records(TakenRecords),
-    /// Nothing is free; there may be something then.
-    Nothing(Option<Mono>),
+/// How a worker takes.
+pub(super) enum Manner {
+    /// In the name of each queue's own group, of one partition at a time.
+    Native,
+    /// As a member of Kafka's share groups.
+    Shared { share: Share, whole_batches: bool },
 }
 
 impl<H: Host> Desk<H> {
     /// From this call on it can be hurried.
     pub(crate) fn take(self: Rc<Self>, ask: Take) -> impl Future<Output = Result<TakenRecords>> + 'static {
+        let asked = ask.groups.len();
+        let taking = self.take_as(Manner::Native, Take { records_max: ask.records_max.max(1), ..ask });
+        async move {
+            let SharedRecords { mut taken, refused } = taking.await?;
+            let is_refused = refused.len() == asked;
+            let refusal = refused.into_iter().next().filter(|_| is_refused);
+            refusal.map_or_else(|| Ok(taken.pop().unwrap_or_default()), |(_, error)| Err(error))
+        }
+    }
+
+    pub(super) fn take_as(
+        self: Rc<Self>,
+        manner: Manner,
+        ask: Take,
+    ) -> impl Future<Output = Result<SharedRecords>> + 'static {
         let waiting = Rc::new(Waiting::default());
         self.fetches.borrow_mut().insert(ask.ticket, waiting.clone());
         async move {
@@ -34,72 +52,92 @@ impl<H: Host> Desk<H> {
             let partitions = ask.groups.iter().filter_map(|group| self.partition(*group, None).ok());
             let watched: Vec<_> =
                 partitions.map(|partition| (partition.watch(watcher.clone(), 0), partition)).collect();
-            let taken = self.take_within(&ask, &waiting).await;
+            if let Manner::Shared { share, .. } = &manner {
+                self.open_all(share, watched.iter().map(|(_, partition)| partition)).await;
+            }
+            let taken = self.take_within(&manner, &ask, &waiting).await;
             watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
             self.fetches.borrow_mut().remove(&ask.ticket);
             taken
         }
     }
 
-    async fn take_within(&self, ask: &Take, waiting: &Waiting) -> Result<TakenRecords> {
+    async fn take_within(&self, manner: &Manner, ask: &Take, waiting: &Waiting) -> Result<SharedRecords> {
         let host = self.shard.host();
         let until = host.now().plus(ask.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
         while !waiting.is_hurried() {
-            let look_again = match self.look(ask).await? {
-                Look::Records(taken) if waiting.is_hurried() => {
-                    let partition = self.partition(taken.group, None)?;
-                    self.shard.leave_queue(&partition, ask.holder.line).await?;
-                    break;
+            let (found, look_again) = self.look(manner, ask).await;
+            if waiting.is_hurried() {
+                for taken in found.taken.iter().filter(|taken| !taken.lent.is_empty()) {
+                    self.shard.leave_queue(&self.partition(taken.group, None)?, ask.holder.line).await?;
                 }
-                Look::Records(taken) => return Ok(taken),
-                Look::Nothing(look_again) => look_again,
+                break;
+            }
+            let is_refused = match manner {
+                // Its answer has no place for one partition that is led elsewhere by now.
+                Manner::Native => found.refused.len() == ask.groups.len(),
+                Manner::Shared { .. } => !found.refused.is_empty(),
             };
             let now = host.now();
             let left = until.since(now);
-            if left.is_zero() {
-                break;
+            if !found.taken.is_empty() || is_refused || left.is_zero() {
+                return Ok(found);
             }
             // What a worker keeps for too long, and what waits for its next delivery, comes back without any news.
             let pause = look_again.map_or(left, |again| again.since(now).max(PAUSE_LEAST).min(left));
             let _ = timeout(host, pause, waiting.woken()).await;
         }
-        Ok(TakenRecords::default())
+        Ok(SharedRecords::default())
     }
 
-    /// Takes from the first partition that has something. One that is led elsewhere by now holds up no other.
-    async fn look(&self, ask: &Take) -> Result<Look> {
-        let (mut look_again, mut refused, mut looked) = (None, None, false);
+    /// Takes from one partition after the other until the worker has enough. Beside that, when there may be more.
+    async fn look(&self, manner: &Manner, ask: &Take) -> (SharedRecords, Option<Mono>) {
+        let (mut found, mut look_again) = (SharedRecords::default(), None);
+        let whole_batches = matches!(manner, Manner::Shared { whole_batches: true, .. });
+        let mut appetite = Appetite {
+            records_max: ask.records_max,
+            bytes_max: ask.bytes_max,
+            whole_batches,
+            has_some: false,
+        };
         for (looked_at, &group) in ask.groups.iter().enumerate() {
             if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
                 self.shard.host().yield_now().await;
             }
-            match self.take_from(group, ask).await {
-                Ok(Look::Nothing(again)) => {
-                    looked = true;
-                    look_again = [look_again, again].into_iter().flatten().min();
+            match self.take_from(group, manner, ask.holder, appetite).await {
+                Ok(Taken::Nothing(again)) => look_again = [look_again, again].into_iter().flatten().min(),
+                Ok(Taken::Records(lent, records)) => {
+                    let left = appetite.after(&lent, &records).filter(|_| !matches!(manner, Manner::Native));
+                    found.taken.push(TakenRecords { group, lent, records });
+                    let Some(left) = left else { break };
+                    appetite = left;
                 }
-                Ok(found) => return Ok(found),
-                Err(error) => refused = refused.or(Some(error)),
+                Err(error) => found.refused.push((group, error)),
             }
         }
-        refused.filter(|_| !looked).map_or(Ok(Look::Nothing(look_again)), Err)
+        (found, look_again)
     }
 
-    async fn take_from(&self, group: GroupId, ask: &Take) -> Result<Look> {
+    async fn take_from(
+        &self,
+        group: GroupId,
+        manner: &Manner,
+        holder: Holder,
+        appetite: Appetite,
+    ) -> Result<Taken> {
         let partition = self.partition(group, None)?;
-        let taken = self.shard.take(&partition, ask.holder, (ask.records_max, ask.bytes_max)).await?;
-        Ok(match taken.lent.is_empty() {
-            true => Look::Nothing(taken.look_again),
-            false => Look::Records(TakenRecords { group, lent: taken.lent, records: taken.records }),
-        })
+        let share = match manner {
+            Manner::Native => &self.shard.owner_of(&partition)?,
+            Manner::Shared { share, .. } => share,
+        };
+        self.shard.take(&partition, share, holder, appetite).await
     }
 
     pub(crate) async fn settle_lent(self: Rc<Self>, ask: SettleLent) -> Result<()> {
         let partition = self.partition(ask.group, None)?;
-        let spoken: Vec<_> =
-            ask.spoken.into_iter().map(|(first, end, verdict)| (first..end, verdict)).collect();
-        self.shard.settle_lent(&partition, ask.member, &spoken).await
+        let owner = self.shard.owner_of(&partition)?;
+        self.shard.settle_lent(&partition, &owner.name, ask.member, &ask.ranges()).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, ask: LeaveQueue) -> Result<()> {
@@ -121,7 +159,8 @@ impl<H: Host> Desk<H> {
 
     async fn count(&self, partition: &Rc<Partition<H>>) -> Result<QueueStanding> {
         let end = partition.readable_end()?;
-        let (counts, first) = self.shard.queue_counts(partition)?;
+        let owner = self.shard.owner_of(partition)?;
+        let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
         let oldest = if first < end { self.shard.read(partition, first, 1).await? } else { Vec::new() };
         let oldest = oldest.first().and_then(|run| Batches::new(run).next());
         let since = oldest

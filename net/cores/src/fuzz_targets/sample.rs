@@ -8,18 +8,20 @@ use crate::request::{
     Described, DiskBytes, EpochEnds, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
+use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    Answer, Ask, CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription,
-    ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups,
-    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined,
-    JoinedMember, Leave, LeaveGroup, ListConsumerGroups, ListGroups, MemberDescription, Protocol, SyncGroup,
-    Synced, TopicOffsets,
+    AlterShareGroup, Answer, Ask, CommitOffsets, CommittedOffset, ConsumerDescription,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
+    DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription,
+    GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
+    ListConsumerGroups, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::positions::{Entry, Position};
 use flumen_engine::producers::{KeptBatch, ProducerState};
-use flumen_engine::shares::{Counts, Holder, Lent, Member, Verdict};
+use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::limits::PEER_FETCH_BYTES_MAX;
@@ -161,6 +163,18 @@ structs! {
     DescribeConsumerGroups { groups }
     ConsumerGroupDescription { status epoch assignment_epoch assignor members }
     ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target is_classic }
+    Share { name terms }
+    Terms { start lock_ms deliveries_max window }
+    TakeShared { share take whole_batches }
+    SharedRecords { taken refused }
+    SettleShared { share settle }
+    CountShared { share groups }
+    ResetShared { share starts }
+    ShareHeartbeat { group member epoch client_id client_host topics }
+    DescribeShareGroups { groups }
+    ShareGroupDescription { stored live }
+    ShareGroup { settings topics }
+    AlterShareGroup { group change }
     Error { code message }
 }
 one_of! {
@@ -171,6 +185,10 @@ one_of! {
         Change::Subtract(Sample::draw(chance)),;
     Verdict: chance =>
         Verdict::Accept, Verdict::Release(Sample::draw(chance)), Verdict::Reject, Verdict::Renew, Verdict::Return,;
+    Start: chance => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(chance)),;
+    ShareChange: chance =>
+        ShareChange::Read(Sample::draw(chance)), ShareChange::Forget(Sample::draw(chance)),
+        ShareChange::Settings(Sample::draw(chance)),;
     Join: chance => Join::Joined(Sample::draw(chance)), Join::WithId(Sample::draw(chance)),;
     GroupStatus: chance =>
         GroupStatus::Empty, GroupStatus::PreparingRebalance, GroupStatus::CompletingRebalance, GroupStatus::Stable,
@@ -188,14 +206,18 @@ one_of! {
         Ask::ListGroups(ListGroups), Ask::DescribeGroups(Sample::draw(chance)),
         Ask::DeleteGroups(Sample::draw(chance)), Ask::DeleteOffsets(Sample::draw(chance)),
         Ask::ConsumerHeartbeat(Sample::draw(chance)), Ask::ListConsumerGroups(ListConsumerGroups),
-        Ask::DescribeConsumerGroups(Sample::draw(chance)),;
+        Ask::DescribeConsumerGroups(Sample::draw(chance)),
+        Ask::ShareHeartbeat(Sample::draw(chance)), Ask::DescribeShareGroups(Sample::draw(chance)),
+        Ask::AlterShareGroup(Sample::draw(chance)),;
     Answer: chance =>
         Answer::JoinGroup(Sample::draw(chance)), Answer::SyncGroup(Sample::draw(chance)), Answer::Heartbeat(()),
         Answer::LeaveGroup(Sample::draw(chance)), Answer::CommitOffsets(()),
         Answer::FetchOffsets(Sample::draw(chance)), Answer::ListGroups(Sample::draw(chance)),
         Answer::DescribeGroups(Sample::draw(chance)), Answer::DeleteGroups(Sample::draw(chance)),
         Answer::DeleteOffsets(Sample::draw(chance)), Answer::ConsumerHeartbeat(Sample::draw(chance)),
-        Answer::ListConsumerGroups(Sample::draw(chance)), Answer::DescribeConsumerGroups(Sample::draw(chance)),;
+        Answer::ListConsumerGroups(Sample::draw(chance)), Answer::DescribeConsumerGroups(Sample::draw(chance)),
+        Answer::ShareHeartbeat(Sample::draw(chance)), Answer::DescribeShareGroups(Sample::draw(chance)),
+        Answer::AlterShareGroup(Sample::draw(chance)),;
 }
 
 impl Sample for () {

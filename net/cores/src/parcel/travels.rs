@@ -8,12 +8,13 @@ use crate::request::{
     Described, DiskBytes, EpochEnds, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
+use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    CommitOffsets, CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus,
-    DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription,
-    GroupListing, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, ListConsumerGroups, ListGroups, SyncGroup,
-    Synced,
+    AlterShareGroup, CommitOffsets, CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat,
+    ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups,
+    FetchOffsets, GroupDescription, GroupListing, Heard, Heartbeat, Join, JoinGroup, LeaveGroup,
+    ListConsumerGroups, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
@@ -70,12 +71,14 @@ archived! {
     GroupImage, MissingRecords, Take, SettleLent, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
+    TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     // Answers.
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStanding>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
     Vec<CommittedOffset>, Vec<GroupListing>, Vec<Result<GroupDescription>>,
     Vec<(Box<str>, ConsumerStatus)>, Vec<Result<ConsumerGroupDescription>>,
+    Vec<Result<Option<QueueStanding>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
 }
 
 /// So many bytes off the front of what came.
@@ -219,18 +222,43 @@ impl Travels for Records {
     }
 }
 
+/// The partition, what is lent, and the bytes of the runs.
+type TakenFront = (GroupId, Vec<Lent>, Vec<u32>);
+
+impl TakenRecords {
+    fn front(self, records: &mut Vec<Bytes>) -> TakenFront {
+        let runs = self.records.iter().map(|run| run.len() as u32).collect();
+        records.extend(self.records);
+        (self.group, self.lent, runs)
+    }
+
+    fn of((group, lent, runs): TakenFront, records: &mut Bytes) -> Result<TakenRecords> {
+        let runs = runs.into_iter().map(|bytes| take(records, bytes)).collect::<Result<_>>()?;
+        Ok(TakenRecords { group, lent, records: runs })
+    }
+}
+
 impl Travels for TakenRecords {
     fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let runs: Vec<u32> = self.records.iter().map(|run| run.len() as u32).collect();
-        records.extend(self.records);
-        archive!(&(self.group, self.lent, runs), front)
+        archive!(&self.front(records), front)
     }
 
     fn unpack(from: &Opened) -> Result<TakenRecords> {
+        TakenRecords::of(unarchive!(TakenFront, from)?, &mut from.records.clone())
+    }
+}
+
+impl Travels for SharedRecords {
+    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        let taken: Vec<TakenFront> = self.taken.into_iter().map(|taken| taken.front(records)).collect();
+        archive!(&(taken, self.refused), front)
+    }
+
+    fn unpack(from: &Opened) -> Result<SharedRecords> {
         let mut records = from.records.clone();
-        let (group, lent, runs) = unarchive!((GroupId, Vec<Lent>, Vec<u32>), from)?;
-        let runs = runs.into_iter().map(|bytes| take(&mut records, bytes)).collect::<Result<_>>()?;
-        Ok(TakenRecords { group, lent, records: runs })
+        let (taken, refused) = unarchive!((Vec<TakenFront>, Vec<(GroupId, Error)>), from)?;
+        let taken = taken.into_iter().map(|front| TakenRecords::of(front, &mut records));
+        Ok(SharedRecords { taken: taken.collect::<Result<_>>()?, refused })
     }
 }
 

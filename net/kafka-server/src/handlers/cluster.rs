@@ -33,8 +33,8 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// `MISMATCHED_ENDPOINT_TYPE`: the address that was given for a controller's is a broker's.
 const MISMATCHED: i16 = 114;
-/// The feature by which brokers say that consumers may leave the sharing of partitions to them (KIP-848).
-const GROUP_VERSION: &str = "group.version";
+/// The features by which brokers say that they share partitions among consumers (KIP-848), and have share groups (KIP-932).
+const FEATURES: [&str; 2] = ["group.version", "share.version"];
 /// The longest name that a client's software is logged with.
 const SOFTWARE_CHARS_MAX: usize = 100;
 const NO_COORDINATOR: &str = "nobody coordinates consumer groups at the moment: ask again";
@@ -50,16 +50,20 @@ impl<H: Host> Connection<H> {
             let software = format!("{} {}", name.as_str(), release.as_str());
             *self.software.borrow_mut() = software.chars().take(SOFTWARE_CHARS_MAX).collect();
         }
-        let (name, level) = (StrBytes::from_static_str(GROUP_VERSION), 1);
-        let supported = SupportedFeatureKey::default().with_name(name.clone());
-        let finalized = FinalizedFeatureKey::default().with_name(name);
+        let supported = FEATURES.map(|name| {
+            SupportedFeatureKey::default().with_name(text(name)).with_min_version(1).with_max_version(1)
+        });
+        let finalized = FEATURES.map(|name| {
+            FinalizedFeatureKey::default()
+                .with_name(text(name))
+                .with_min_version_level(1)
+                .with_max_version_level(1)
+        });
         ApiVersionsResponse::default()
             .with_api_keys(table())
-            .with_supported_features(vec![supported.with_min_version(level).with_max_version(level)])
+            .with_supported_features(supported.into())
             .with_finalized_features_epoch(0)
-            .with_finalized_features(vec![
-                finalized.with_min_version_level(level).with_max_version_level(level),
-            ])
+            .with_finalized_features(finalized.into())
     }
 
     /// The answer to a version of `ApiVersions` that is newer than this node: in version 0, which everybody reads, with

@@ -1,6 +1,7 @@
-//! Settings of topics and brokers, shown and altered. Which there are, and what they may be, is the model's word.
+//! Settings of topics, brokers and share groups, shown and altered. Which there are, and what they may be, is the model's word.
 
 mod broker;
+mod group;
 
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
@@ -26,11 +27,16 @@ use std::rc::Rc;
 const TOPIC: i8 = 2;
 /// A broker's.
 const BROKER: i8 = 4;
+/// A group's.
+const GROUP: i8 = 32;
 /// `AlterConfigOp.OpType`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
+
+/// `ConfigSource` of a group's own value.
+const OF_GROUP: i8 = 8;
 
 /// `ConfigSource`: a topic's own value, the node's configuration, or the default.
 pub(super) fn source_of(source: Source) -> i8 {
@@ -80,7 +86,9 @@ impl Shown {
         }
     }
 
-    fn result(self, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+    fn result(self, kind: i8, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+        let source_of =
+            |source| if (kind, source) == (GROUP, Source::Topic) { OF_GROUP } else { source_of(source) };
         let (_, source, value) = self.values.first().expect("a setting has a value");
         let shown = DescribeConfigsResourceResult::default()
             .with_name(text(self.name))
@@ -103,14 +111,15 @@ impl Shown {
 }
 
 impl<H: Host> Connection<H> {
-    pub(super) fn describe_configs(
+    pub(super) async fn describe_configs(
         &self,
         request: DescribeConfigsRequest,
         version: i16,
     ) -> DescribeConfigsResponse {
         let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-        let results = request.resources.into_iter().map(|resource| {
-            let found = self.settings_asked(&resource);
+        let mut response = DescribeConfigsResponse::default();
+        for resource in request.resources {
+            let found = self.settings_asked(&resource).await;
             let (code, message) = outcome(Api::DescribeConfigs, &found);
             // None and an empty list both ask for everything.
             let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
@@ -118,18 +127,21 @@ impl<H: Host> Connection<H> {
                 keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key.as_str() == setting.name))
             };
             let configs = found.unwrap_or_default().into_iter().filter(wanted);
-            let configs = configs.map(|setting| setting.result(synonyms, documentation && version >= 3));
-            DescribeConfigsResult::default()
+            let configs = configs.map(|setting| {
+                setting.result(resource.resource_type, synonyms, documentation && version >= 3)
+            });
+            let result = DescribeConfigsResult::default()
                 .with_error_code(code)
                 .with_error_message(message)
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name)
-                .with_configs(configs.collect())
-        });
-        DescribeConfigsResponse::default().with_results(results.collect())
+                .with_configs(configs.collect());
+            response.results.push(result);
+        }
+        response
     }
 
-    fn settings_asked(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
+    async fn settings_asked(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
         let name = resource.resource_name.as_str();
         match resource.resource_type {
             TOPIC => {
@@ -141,6 +153,7 @@ impl<H: Host> Connection<H> {
                 let (defaults, limits) = (self.shard().topic_defaults(), self.shard().limits());
                 broker::settings(name, &self.setup, nodes, defaults, limits)
             }
+            GROUP => Ok(group::settings(&self.stored_share_group(name).await?)),
             other => Err(unsupported(other)),
         }
     }
@@ -228,6 +241,9 @@ impl<H: Host> Connection<H> {
                 "a broker's settings are read-only: change the node's configuration, and start it again";
             return Err(Error::new(Code::InvalidRequest, message));
         }
+        if kind == GROUP {
+            return self.alter_group(&name, changes, replace, rehearse).await;
+        }
         if kind != TOPIC {
             return Err(unsupported(kind));
         }
@@ -266,7 +282,7 @@ fn unknown_topic(name: &str) -> Error {
 
 fn unsupported(kind: i8) -> Error {
     let message = format!(
-        "settings of resource type {kind} are not kept: only topics ({TOPIC}) and brokers ({BROKER}) have some here"
+        "settings of resource type {kind} are not kept: only topics ({TOPIC}), brokers ({BROKER}) and groups ({GROUP}) have some here"
     );
     Error::new(Code::InvalidRequest, message)
 }

@@ -139,6 +139,6 @@ impl<H: Host> Connection<H> {
     }
 }
 
-fn numbers(partitions: Vec<PartitionNumber>) -> Vec<i32> {
+pub(super) fn numbers(partitions: Vec<PartitionNumber>) -> Vec<i32> {
     partitions.into_iter().map(|number| number.0 as i32).collect()
 }

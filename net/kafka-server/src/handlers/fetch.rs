@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The longest wait of a fetch.
-const WAIT_MS_MAX: i32 = 60_000;
+pub(super) const WAIT_MS_MAX: i32 = 60_000;
 
 /// What is read of each shard, with the places of the parts in the request.
 type Errands = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;

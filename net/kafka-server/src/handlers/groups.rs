@@ -185,6 +185,7 @@ impl<H: Host> Connection<H> {
         let groups = listed.into_iter().filter_map(|group| {
             let (state, kind) = match consumers.get(&group.group) {
                 Some(status) => (status.name(), CONSUMER),
+                None if &*group.protocol_type == groups::SHARE => (group.status.name(), groups::SHARE),
                 None => (group.status.name(), CLASSIC),
             };
             let is_wanted = fits(&request.states_filter, state) && fits(&request.types_filter, kind);

@@ -1,0 +1,133 @@
+//! Share groups at the coordinator's desk: their members' heartbeats, and changes of what is durable of them. A name is one kind
+//! of group at a time.
+
+use super::{
+    AlterShareGroup, Ask, Heard, Settings, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+    ShareMembers, check_named,
+};
+use crate::control::Control;
+use crate::positions::{Command, Generation, SetGeneration, Subscription, SubscriptionName};
+use crate::shard::Shard;
+use flumen_io::Host;
+use flumen_io::local::Notify;
+use flumen_model::{Code, Error, Result};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+/// What the desk knows of share groups beside what is durable.
+#[derive(Default)]
+pub(super) struct ShareDesk {
+    pub(super) members: RefCell<ShareMembers>,
+    /// Groups with a change under way. Each is stored whole, so the next change waits for it.
+    changing: RefCell<BTreeSet<String>>,
+    changed: Notify,
+}
+
+/// A change under way, until this is dropped.
+struct Changing<'a>(&'a ShareDesk, &'a str);
+
+impl ShareDesk {
+    async fn turn_of<'a>(&'a self, group: &'a str) -> Changing<'a> {
+        while !self.changing.borrow_mut().insert(group.to_owned()) {
+            self.changed.notified().await;
+        }
+        Changing(self, group)
+    }
+}
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        self.0.changing.borrow_mut().remove(self.1);
+        self.0.changed.notify_all();
+    }
+}
+
+impl<H: Host> Shard<H> {
+    pub(super) async fn hear_sharer(&self, control: &Control<H>, ask: ShareHeartbeat) -> Result<Heard> {
+        let stored = match control.share_group(&ask.group) {
+            None if ask.joins()? => {
+                let make =
+                    AlterShareGroup { group: ask.group.clone(), change: ShareChange::Read(Vec::new()) };
+                self.alter_share_group(control, make).await?
+            }
+            stored => stored.unwrap_or_default(),
+        };
+        let mut members = control.desk.shares.members.borrow_mut();
+        members.hear(self.host.now(), &ask, &stored, &self.view(), &Settings::of(&self.limits))
+    }
+
+    pub(super) async fn alter_share_group(
+        &self,
+        control: &Control<H>,
+        ask: AlterShareGroup,
+    ) -> Result<ShareGroup> {
+        check_named(&ask.group)?;
+        let group = SubscriptionName::of_group(&ask.group)?;
+        let _turn = control.desk.shares.turn_of(&ask.group).await;
+        control.positions.check_serving()?;
+        let before = control.share_group(&ask.group);
+        if before.is_none() && control.is_consumer_group(&group) {
+            let message = format!(
+                "{group} is a consumer group: take another name for the share group, or delete that one"
+            );
+            return Err(Error::new(Code::UnknownSubscription, message));
+        }
+        let mut after = before.clone().unwrap_or_default().altered(&ask.change)?;
+        if before.as_ref() == Some(&after) {
+            return self.confirm_leading(&control.positions).await.map(|()| after);
+        }
+        // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
+        let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
+        after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
+        let generation = after.generation(self.moment().wall);
+        let set = SetGeneration { group, bounds: self.bounds(), generation };
+        self.position_command(&Command::SetGeneration(set)).await.map(|_| after)
+    }
+}
+
+impl<H: Host> Control<H> {
+    fn share_group(&self, group: &str) -> Option<ShareGroup> {
+        self.positions.with(|positions| ShareGroup::of(positions.subscription(group)?.generation()?))
+    }
+
+    /// Whether a name is a share group's, as far as this node knows.
+    pub fn is_share_group(&self, group: &str) -> bool {
+        self.positions.with(|positions| {
+            positions
+                .subscription(group)
+                .and_then(Subscription::generation)
+                .is_some_and(Generation::is_of_share_group)
+        })
+    }
+
+    /// Whether it has members or positions.
+    fn is_consumer_group(&self, group: &SubscriptionName) -> bool {
+        let name = group.as_str();
+        self.positions.with(|positions| positions.subscription(name).is_some_and(|known| known.count() > 0))
+            || self.desk.coordinator.borrow().has(name)
+            || self.desk.is_busy(group)
+    }
+
+    /// Refuses consumers the name of a share group.
+    pub(super) fn check_kind(&self, ask: &Ask) -> Result<()> {
+        let (group, code) = match ask {
+            Ask::JoinGroup(ask) => (&ask.group, Code::InconsistentProtocol),
+            Ask::ConsumerHeartbeat(ask) => (&ask.group, Code::UnknownSubscription),
+            Ask::CommitOffsets(ask) => (&ask.group, Code::UnknownSubscription),
+            _ => return Ok(()),
+        };
+        if self.is_share_group(group) || self.desk.shares.changing.borrow().contains(group) {
+            return Err(Error::new(
+                code,
+                format!("{group} is a share group: take another name, or delete that one"),
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn describe_share_group(&self, group: &str) -> Result<ShareGroupDescription> {
+        let unknown = || Error::new(Code::UnknownSubscription, format!("there is no share group {group}"));
+        let stored = self.share_group(group).ok_or_else(unknown)?;
+        Ok(ShareGroupDescription { stored, live: self.desk.shares.members.borrow().describe(group) })
+    }
+}

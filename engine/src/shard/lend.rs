@@ -1,0 +1,298 @@
+//! What workers and admins ask of a partition's share groups: records are lent here, and settled in the partition's own log.
+
+use super::Shard;
+use crate::partition::{Partition, no_share};
+use crate::shares::{Command, Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
+use bytes::Bytes;
+use flumen_io::{Host, Mono};
+use flumen_model::batch::Batches;
+use flumen_model::limits::{SHARE_GROUPS_PER_PARTITION_MAX, SHARE_WINDOW_RECORDS};
+use flumen_model::{Code, Error, Offset, Result};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// What a record takes, about: who wants few of them gets no long read.
+const RECORD_BYTES_USUAL: usize = 4096;
+
+/// How much a worker wants.
+#[derive(Clone, Copy, Debug)]
+pub struct Appetite {
+    /// The most records. With 0 it is only told whether there are any.
+    pub records_max: u32,
+    /// The most bytes; a first batch may exceed it.
+    pub bytes_max: usize,
+    /// It takes the rest of the last batch too, which travels anyway.
+    pub whole_batches: bool,
+    /// It has records of another partition already: nothing is for it that is too large, or comes alone.
+    pub has_some: bool,
+}
+
+impl Appetite {
+    /// What is left of it after these records, if anything.
+    pub fn after(self, lent: &[Lent], records: &[Bytes]) -> Option<Appetite> {
+        let count: u64 = lent.iter().map(|lent| lent.end.0 - lent.first.0).sum();
+        let records_max = u64::from(self.records_max).saturating_sub(count) as u32;
+        let bytes_max = self.bytes_max.saturating_sub(records.iter().map(Bytes::len).sum());
+        let is_left = records_max > 0 && bytes_max > 0 && !lent.iter().any(Lent::is_alone);
+        is_left.then_some(Appetite { records_max, bytes_max, has_some: true, ..self })
+    }
+}
+
+/// What a worker gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Taken {
+    /// The records that are its own for a while; and whole batches with them, and with others between.
+    Records(Vec<Lent>, Vec<Bytes>),
+    /// Nothing is free. There may be something then, without any news of the partition.
+    Nothing(Option<Mono>),
+}
+
+impl<H: Host> Shard<H> {
+    /// The share group that owns a queue: it has the queue's name.
+    ///
+    /// # Errors
+    /// [`Code::InvalidRequest`] of a topic that is no queue.
+    pub fn owner_of(&self, partition: &Partition<H>) -> Result<Share> {
+        let view = self.view();
+        let gone = || Error::new(Code::UnknownTopic, "the topic was deleted");
+        let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
+        if !partition.settings().is_queue() {
+            let message =
+                format!("{name} is no queue: read it with a consumer, or make it one with queue=true");
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        Ok(Share { name: name.into(), terms: Terms::default() })
+    }
+
+    fn is_owner(&self, partition: &Partition<H>, share: &str) -> bool {
+        partition.settings().is_queue()
+            && self.view.borrow().topic(share).is_some_and(|topic| topic.id == partition.topic())
+    }
+
+    /// Whether a share group has begun to read a partition.
+    pub fn has_share(&self, partition: &Partition<H>, share: &str) -> bool {
+        partition.has_share(share, self.is_owner(partition, share))
+    }
+
+    /// Has a share group begin to read a partition, unless it has.
+    ///
+    /// # Errors
+    /// As [`Shard::read`]; [`Code::LimitReached`] when too many others read it.
+    pub async fn open_share(self: &Rc<Self>, partition: &Rc<Partition<H>>, share: &Share) -> Result<()> {
+        if self.has_share(partition, &share.name) {
+            return Ok(());
+        }
+        let (takes, end) = (self.is_owner(partition, &share.name), partition.readable_end()?);
+        let start = match if takes { Start::Earliest } else { share.terms.start } {
+            Start::Earliest => partition.log_start(),
+            Start::Latest => end,
+            Start::Ago(ms) => {
+                let time = self.host.wall_ms().saturating_sub_unsigned(ms).max(0);
+                self.offset_for_time(partition, time).await?.offset.unwrap_or(end)
+            }
+        };
+        if !takes {
+            check_room(partition, &share.name)?;
+        }
+        let open = Command::Open { name: share.name.clone(), start, takes };
+        self.commit_of(partition, partition.propose_awaited(open.encode())?).await
+    }
+
+    /// Has a share group forget what it has settled, and begin at an offset; without one, where its terms say. A queue's owner
+    /// stays where it is: what it has settled is gone.
+    ///
+    /// # Errors
+    /// As [`Shard::open_share`]; [`Code::InvalidRequest`] for an owner that shall go forward.
+    pub async fn reset_share(
+        &self,
+        partition: &Rc<Partition<H>>,
+        share: &str,
+        start: Option<Offset>,
+    ) -> Result<()> {
+        let first = self.share_counts(partition, share)?.map(|(_, first)| first);
+        if self.is_owner(partition, share) {
+            let message = format!(
+                "{share} is a queue, and moving its own group forward deletes what is passed by: use `flumen queue purge {share}`"
+            );
+            return if start > first { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) };
+        }
+        start.map_or(Ok(()), |_| check_room(partition, share))?;
+        let mut done = partition.propose_awaited(Command::Close { name: share.into() }.encode())?;
+        if let Some(start) = start {
+            done = partition
+                .propose_awaited(Command::Open { name: share.into(), start, takes: false }.encode())?;
+        }
+        self.commit_of(partition, done).await
+    }
+
+    /// Lends records to a worker: what is free now.
+    ///
+    /// # Errors
+    /// As [`Shard::open_share`].
+    pub async fn take(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<H>>,
+        share: &Share,
+        holder: Holder,
+        appetite: Appetite,
+    ) -> Result<Taken> {
+        let bytes_max =
+            appetite.bytes_max.min((appetite.records_max as usize).saturating_mul(RECORD_BYTES_USUAL));
+        loop {
+            self.open_share(partition, share).await?;
+            partition.note_terms(share);
+            let look = partition.with_lending(&share.name, self.moment(), |lending, wanted, rules| {
+                let first = lending.first_free(wanted, rules);
+                let first = first.filter(|first| !(appetite.has_some && lending.comes_alone(*first)));
+                first.ok_or_else(|| lending.next_change(wanted, rules))
+            })?;
+            let first = match look.ok_or_else(|| no_share(&share.name))? {
+                Err(look_again) => return Ok(Taken::Nothing(look_again)),
+                Ok(_) if appetite.records_max == 0 => return Ok(Taken::Records(Vec::new(), Vec::new())),
+                Ok(first) => first,
+            };
+            let records = match self.read(partition, first, bytes_max).await {
+                Err(error) if error.code == Code::OffsetOutOfRange && first < partition.log_start() => {
+                    continue;
+                }
+                read => read?,
+            };
+            let bytes: usize = records.iter().map(Bytes::len).sum();
+            if bytes == 0 || (appetite.has_some && bytes > appetite.bytes_max) {
+                return Ok(Taken::Nothing(None));
+            }
+            let lent = partition.with_lending(&share.name, self.moment(), |lending, wanted, rules| {
+                let batches = || records.iter().flat_map(|run| Batches::new(run));
+                lending.note_times(
+                    batches().map(|one| (one.base_offset(), one.max_timestamp())),
+                    wanted,
+                    rules,
+                );
+                // While it was read, others may have taken some or all of it.
+                let first = lending.first_free(wanted, rules)?.max(first);
+                let (mut records_max, ends) =
+                    (u64::from(appetite.records_max), || batches().map(|one| one.next_offset()));
+                if appetite.whole_batches {
+                    let end = ends().find(|end| *end >= first.plus(records_max));
+                    records_max = end.map_or(records_max, |end| end.0 - first.0);
+                }
+                Some(lending.lend(holder, first..ends().last()?, records_max, wanted, rules))
+            })?;
+            let lent = lent.flatten().unwrap_or_default();
+            if let (Some(first), Some(last)) = (lent.first(), lent.last()) {
+                let records = batches_with(records, first.first..last.end);
+                self.tended.add(partition.group());
+                return Ok(Taken::Records(lent, records));
+            }
+        }
+    }
+
+    /// Refuses what a worker says of records that it does not have at this moment, which [`Shard::settle_lent`] would forgive.
+    ///
+    /// # Errors
+    /// [`Code::NotLent`], and as for a read where another one leads.
+    pub fn check_held(
+        &self,
+        partition: &Partition<H>,
+        share: &str,
+        member: Member,
+        spoken: &[(Range<Offset>, Verdict)],
+    ) -> Result<()> {
+        check_spoken(spoken)?;
+        let held = partition.with_lending(share, self.moment(), |lending, wanted, _| {
+            spoken.iter().try_for_each(|(range, _)| lending.check_held(member, range, wanted))
+        })?;
+        held.ok_or_else(|| no_share(share))?
+    }
+
+    /// Does what a worker says of records, all or nothing. Durable when this returns.
+    ///
+    /// # Errors
+    /// [`Code::NotLent`] when others have some of them by now, and what a produce would answer.
+    pub async fn settle_lent(
+        &self,
+        partition: &Rc<Partition<H>>,
+        share: &str,
+        member: Member,
+        spoken: &[(Range<Offset>, Verdict)],
+    ) -> Result<()> {
+        check_spoken(spoken)?;
+        let now = self.moment();
+        let judged = partition
+            .with_lending(share, now, |lending, _, rules| lending.judge(member, spoken, rules, now))?;
+        let fates = judged.ok_or_else(|| no_share(share))??;
+        if spoken.iter().all(|(_, verdict)| *verdict == Verdict::Renew) {
+            return Ok(());
+        }
+        // Without a fate it waits for what was said before.
+        self.tended.add(partition.group());
+        self.commit_of(partition, partition.propose_fates(share, fates)?).await
+    }
+
+    /// A line to a worker has ended: others get at once what went over it.
+    ///
+    /// # Errors
+    /// As [`Shard::settle_lent`].
+    pub async fn leave_queue(&self, partition: &Rc<Partition<H>>, line: u64) -> Result<()> {
+        for share in partition.share_names() {
+            if let Some(taker) = self.give_up(partition, &share, Some(line))? {
+                self.commit_of(partition, taker).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// How many records are where for a share group, and the first that is not settled; `None` while it is not known where it
+    /// will begin.
+    ///
+    /// # Errors
+    /// As for a read where another one leads.
+    pub fn share_counts(&self, partition: &Partition<H>, share: &str) -> Result<Option<(Counts, Offset)>> {
+        let start = partition.log_start();
+        let counts = partition.with_lending(share, self.moment(), |lending, wanted, rules| {
+            (lending.counts(wanted, rules), wanted.start.max(start))
+        })?;
+        if self.has_share(partition, share) {
+            return Ok(counts);
+        }
+        let ready = partition.high_watermark().0.saturating_sub(start.0);
+        Ok(self.is_owner(partition, share).then_some((Counts { ready, ..Counts::default() }, start)))
+    }
+}
+
+fn check_room<H: Host>(partition: &Partition<H>, share: &str) -> Result<()> {
+    if partition.has_share(share, false) || partition.share_names().len() < SHARE_GROUPS_PER_PARTITION_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit: delete unused ones"
+    );
+    Err(Error::new(Code::LimitReached, message))
+}
+
+/// One request says one thing of a record, and of no more records than can be lent.
+fn check_spoken(spoken: &[(Range<Offset>, Verdict)]) -> Result<()> {
+    let is_in_order = spoken.iter().all(|(range, _)| range.start < range.end)
+        && spoken.windows(2).all(|two| two[0].0.end <= two[1].0.start);
+    if is_in_order && spoken.len() as u64 <= SHARE_WINDOW_RECORDS {
+        return Ok(());
+    }
+    let message = format!(
+        "a worker says what has become of at most {SHARE_WINDOW_RECORDS} runs of records at once, in the order of their offsets"
+    );
+    Err(Error::new(Code::InvalidRequest, message))
+}
+
+/// The whole batches that have some of these records.
+fn batches_with(mut runs: Vec<Bytes>, records: Range<Offset>) -> Vec<Bytes> {
+    runs.retain_mut(|run| {
+        let (mut from, mut to) = (0, 0);
+        for batch in Batches::new(run).take_while(|batch| batch.base_offset() < records.end) {
+            to += batch.total_bytes();
+            from = if batch.next_offset() <= records.start { to } else { from };
+        }
+        *run = run.slice(from..to);
+        from < to
+    });
+    runs
+}

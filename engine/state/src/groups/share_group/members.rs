@@ -1,0 +1,241 @@
+//! Who is in the share groups now, and which partitions each is told to take from. Nothing is fenced by that, so none of it is
+//! durable: another coordinator knows nobody, and has all back with their next heartbeats.
+
+use super::{ShareGroup, ShareHeartbeat};
+use crate::groups::group::unknown_member;
+use crate::groups::member::millis;
+use crate::groups::{
+    Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, Heard, Settings,
+};
+use crate::metadata::MetadataView;
+use flumen_model::limits::{CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, SHARE_MEMBERS_PER_PARTITION};
+use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const JOINS: i32 = 0;
+const LEAVES: i32 = -1;
+/// How often it is looked who is silent.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// What a member takes in memory beside its words, and each of its topics.
+const MEMBER_BYTES: usize = 200;
+const TOPIC_BYTES: usize = 80;
+
+/// A member's partitions of a topic: of so many, every `step`th from the `first` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stripe {
+    topic: TopicId,
+    partitions: usize,
+    first: usize,
+    step: usize,
+}
+
+#[derive(Debug, Default)]
+struct Member {
+    epoch: i32,
+    client_id: Box<str>,
+    client_host: Box<str>,
+    topics: BTreeSet<Box<str>>,
+    stripes: Vec<Stripe>,
+    /// The group's epoch and the version of the metadata of which the stripes are.
+    as_of: (i32, u64),
+    gone_at: Mono,
+    bytes: u64,
+}
+
+impl Member {
+    fn assigned(&self) -> Assigned {
+        let numbers = |stripe: &Stripe| {
+            (stripe.first..stripe.partitions)
+                .step_by(stripe.step)
+                .map(|number| PartitionNumber(number as u32))
+        };
+        self.stripes.iter().map(|stripe| (stripe.topic, numbers(stripe).collect())).collect()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// Grows whenever somebody comes, goes or reads other topics.
+    epoch: i32,
+    members: BTreeMap<Box<str>, Member>,
+}
+
+impl Group {
+    /// All compete for every partition, so that a slow member holds up none; but a record wakes all who wait at its partition.
+    fn stripes_of(&self, id: &str, topics: &MetadataView) -> Vec<Stripe> {
+        let stripe = |name: &str| {
+            let topic = topics.topic(name)?;
+            let readers = || self.members.iter().filter(|(_, member)| member.topics.contains(name));
+            let partitions = topic.partitions.len();
+            let step = readers().count().div_ceil(SHARE_MEMBERS_PER_PARTITION).min(partitions);
+            let first = readers().position(|(known, _)| &**known == id)? % step;
+            Some(Stripe { topic: topic.id, partitions, first, step })
+        };
+        self.members[id].topics.iter().filter_map(|name| stripe(name)).collect()
+    }
+
+    fn note_change(&mut self) {
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+    }
+}
+
+/// See the head of this file.
+#[derive(Debug, Default)]
+pub struct ShareMembers {
+    groups: BTreeMap<Box<str>, Group>,
+    /// Members of all groups, and what they take.
+    count: i32,
+    bytes: u64,
+    swept_at: Mono,
+}
+
+impl ShareHeartbeat {
+    /// Whether the member joins.
+    ///
+    /// # Errors
+    /// [`Code::InvalidRequest`] of one that can never be taken.
+    pub fn joins(&self) -> Result<bool> {
+        let wrong = match self.epoch {
+            _ if self.group.is_empty() => "the group id is empty: name the group",
+            _ if self.member.is_empty() => "a member makes its own id",
+            JOINS if self.topics.as_ref().is_none_or(Vec::is_empty) => "a member that joins names its topics",
+            epoch if epoch < LEAVES => "a member's epoch is -1 or more",
+            epoch => return Ok(epoch == JOINS),
+        };
+        Err(Error::new(Code::InvalidRequest, wrong))
+    }
+}
+
+impl ShareMembers {
+    /// Drops those who were not heard of in time.
+    pub fn sweep(&mut self, now: Mono) {
+        if now.since(self.swept_at) < SWEEP_EVERY {
+            return;
+        }
+        self.swept_at = now;
+        let mut gone = Vec::new();
+        for (name, group) in &self.groups {
+            let silent = group.members.iter().filter(|(_, member)| member.gone_at <= now);
+            gone.extend(silent.map(|(id, _)| (name.clone(), id.clone())));
+        }
+        gone.iter().for_each(|(group, id)| self.remove(group, id));
+    }
+
+    fn remove(&mut self, name: &str, id: &str) {
+        let Some(group) = self.groups.get_mut(name) else { return };
+        let Some(member) = group.members.remove(id) else { return };
+        (self.count, self.bytes) = (self.count - 1, self.bytes - member.bytes);
+        group.note_change();
+        if group.members.is_empty() {
+            self.groups.remove(name);
+        }
+    }
+
+    /// Takes in what a member says of itself.
+    ///
+    /// # Errors
+    /// As [`ShareHeartbeat::joins`]; a member that is not known, an epoch that it was never told, a group that is full.
+    pub fn hear(
+        &mut self,
+        now: Mono,
+        ask: &ShareHeartbeat,
+        stored: &ShareGroup,
+        topics: &MetadataView,
+        bounds: &Settings,
+    ) -> Result<Heard> {
+        let (joins, id) = (ask.joins()?, ask.member.as_str());
+        if ask.epoch == LEAVES {
+            self.remove(&ask.group, id);
+            return Ok(Heard { member: id.into(), epoch: LEAVES, again_ms: 0, assigned: None });
+        }
+        if !joins && ask.epoch > self.member(ask).ok_or_else(unknown_member)?.epoch {
+            return Err(Error::new(
+                Code::FencedMemberEpoch,
+                "the member was never told this epoch: join again",
+            ));
+        }
+        if let Some(names) = &ask.topics {
+            self.subscribe(ask, names, bounds)?;
+        }
+        let group = self.groups.get_mut(ask.group.as_str()).expect("the member is in it");
+        let as_of = (group.epoch, topics.version());
+        let stripes = (group.members[id].as_of != as_of).then(|| group.stripes_of(id, topics));
+        let member = group.members.get_mut(id).expect("it was there, or has joined");
+        if let Some(stripes) = stripes.filter(|stripes| member.epoch == JOINS || *stripes != member.stripes) {
+            (member.stripes, member.epoch) = (stripes, member.epoch.saturating_add(1).max(group.epoch));
+        }
+        (member.as_of, member.gone_at) = (as_of, now.plus(millis(stored.session_ms())));
+        // An older epoch says that an answer was lost.
+        let is_news = ask.epoch != member.epoch || ask.topics.is_some();
+        let again_ms = self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
+        Ok(Heard {
+            member: id.into(),
+            epoch: member.epoch,
+            again_ms: again_ms.min(stored.heartbeat_ms_max()),
+            assigned: is_news.then(|| member.assigned()),
+        })
+    }
+
+    fn member(&self, ask: &ShareHeartbeat) -> Option<&Member> {
+        self.groups.get(ask.group.as_str())?.members.get(ask.member.as_str())
+    }
+
+    fn subscribe(&mut self, ask: &ShareHeartbeat, names: &[String], bounds: &Settings) -> Result<()> {
+        let words = ask.member.len() + ask.client_id.len() + ask.client_host.len();
+        let bytes =
+            (MEMBER_BYTES + words + names.iter().map(|name| TOPIC_BYTES + name.len()).sum::<usize>()) as u64;
+        let before = self.member(ask).map(|member| member.bytes);
+        let members = self.groups.get(ask.group.as_str()).map_or(0, |group| group.members.len());
+        let all_bytes = self.bytes - before.unwrap_or(0) + bytes;
+        if (before.is_none() && members >= bounds.members_max) || all_bytes > bounds.bytes_max {
+            let message = format!(
+                "the group has {members} members, and the node no room for this one: stop some first"
+            );
+            return Err(Error::new(Code::GroupFull, message));
+        }
+        (self.count, self.bytes) = (self.count + i32::from(before.is_none()), all_bytes);
+        let group = self.groups.entry(ask.group.as_str().into()).or_default();
+        let member = group.members.entry(ask.member.as_str().into()).or_default();
+        (member.client_id, member.client_host) =
+            (ask.client_id.as_str().into(), ask.client_host.as_str().into());
+        member.bytes = bytes;
+        let topics = names.iter().map(|name| name.as_str().into()).collect();
+        if member.topics != topics {
+            member.topics = topics;
+            group.note_change();
+        }
+        Ok(())
+    }
+
+    /// Whether a group has members.
+    pub fn has(&self, group: &str) -> bool {
+        self.groups.contains_key(group)
+    }
+
+    /// Who is in a group.
+    pub fn describe(&self, group: &str) -> ConsumerGroupDescription {
+        let group = self.groups.get(group);
+        let members = group.iter().flat_map(|group| &group.members).map(|(id, member)| ConsumerDescription {
+            member: id.clone(),
+            instance: None,
+            epoch: member.epoch,
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            topics: member.topics.iter().cloned().collect(),
+            pattern: None,
+            assigned: member.assigned(),
+            target: Assigned::new(),
+            is_classic: false,
+        });
+        let (status, epoch) =
+            group.map_or((ConsumerStatus::Empty, 0), |group| (ConsumerStatus::Stable, group.epoch));
+        ConsumerGroupDescription {
+            status,
+            epoch,
+            assignment_epoch: epoch,
+            assignor: "simple".into(),
+            members: members.collect(),
+        }
+    }
+}

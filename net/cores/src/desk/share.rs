@@ -1,0 +1,114 @@
+//! Kafka's share groups at the partitions of a shard; and at their coordinator, what needs the way to other shards.
+
+use super::Desk;
+use super::queue::Manner;
+use crate::fetching::only;
+use crate::queue::QueueStanding;
+use crate::request::ChangeMetadata;
+use crate::router::closing;
+use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
+use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
+use flumen_engine::metadata::Command;
+use flumen_engine::shares::Share;
+use flumen_engine::{Feature, Partition};
+use flumen_io::Host;
+use flumen_model::Result;
+use std::future::Future;
+use std::rc::Rc;
+
+/// So many partitions have a command under way for one request: they share the journal's writes.
+const AT_ONCE: usize = 256;
+
+impl<H: Host> Desk<H> {
+    pub(crate) fn take_shared(
+        self: Rc<Self>,
+        ask: TakeShared,
+    ) -> impl Future<Output = Result<SharedRecords>> + 'static {
+        let TakeShared { share, take, whole_batches } = ask;
+        self.take_as(Manner::Shared { share, whole_batches }, take)
+    }
+
+    /// A group that begins at the end does so in all partitions at once: what comes to one while another is read is not passed by.
+    pub(super) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<H>>>) {
+        let new = partitions.filter(|partition| !self.shard.has_share(partition, &share.name));
+        let opening = new.cloned().map(|partition| {
+            let (shard, share) = (self.shard.clone(), share.clone());
+            async move { shard.open_share(&partition, &share).await }
+        });
+        // Whoever takes is told what is wrong.
+        self.side_by_side(opening).await;
+    }
+
+    async fn side_by_side(
+        &self,
+        mut work: impl Iterator<Item: Future<Output = Result<()>> + 'static>,
+    ) -> Vec<Result<()>> {
+        let mut done = Vec::new();
+        loop {
+            let some: Vec<_> = work.by_ref().take(AT_ONCE).map(|one| self.shard.host().spawn(one)).collect();
+            if some.is_empty() {
+                return done;
+            }
+            for one in some {
+                done.push(one.await);
+            }
+        }
+    }
+
+    pub(crate) async fn settle_shared(self: Rc<Self>, ask: SettleShared) -> Result<()> {
+        let SettleShared { share, settle } = ask;
+        let (partition, spoken) = (self.partition(settle.group, None)?, settle.ranges());
+        self.shard.check_held(&partition, &share, settle.member, &spoken)?;
+        self.shard.settle_lent(&partition, &share, settle.member, &spoken).await
+    }
+
+    pub(crate) async fn count_shared(
+        self: Rc<Self>,
+        ask: CountShared,
+    ) -> Result<Vec<Result<Option<QueueStanding>>>> {
+        let count = |group| {
+            let partition = self.partition(group, None)?;
+            let (counts, end) =
+                (self.shard.share_counts(&partition, &ask.share)?, partition.high_watermark());
+            Ok(counts.map(|(counts, first)| QueueStanding { counts, first, end, since: None }))
+        };
+        Ok(ask.groups.into_iter().map(count).collect())
+    }
+
+    pub(crate) async fn reset_shared(self: Rc<Self>, ask: ResetShared) -> Result<Vec<Result<()>>> {
+        let resets = ask.starts.into_iter().map(|(group, start)| {
+            let (this, share) = (self.clone(), ask.share.clone());
+            async move { this.shard.reset_share(&this.partition(group, None)?, &share, start).await }
+        });
+        Ok(self.side_by_side(resets).await)
+    }
+
+    /// Before a question makes a share group, all nodes must be able to read what follows from that.
+    pub(super) async fn allow_share_groups(&self, ask: &Ask) -> Result<()> {
+        let group = match ask {
+            Ask::ShareHeartbeat(ask) if ask.joins()? => &ask.group,
+            Ask::AlterShareGroup(ask) => &ask.group,
+            _ => return Ok(()),
+        };
+        let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
+        if view.features() & features != 0 || self.shard.control_or_refuse()?.is_share_group(group) {
+            return Ok(());
+        }
+        if !view.is_cluster() {
+            return self.shard.take_on_everywhere(Feature::ShareGroups).await;
+        }
+        let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
+        self.router.upgrade().ok_or_else(closing)?.ask_controller(finalize).await
+    }
+
+    /// Partitions forget a share group before its coordinator does, who alone knows which they are.
+    pub(super) async fn delete_group(&self, group: String) -> Result<()> {
+        let groups = vec![group];
+        if let Ok(shared) = only(self.shard.ask(DescribeShareGroups { groups: groups.clone() }).await?) {
+            let (router, topics) =
+                (self.router.upgrade().ok_or_else(closing)?, shared.without_members()?.topics);
+            router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
+        }
+        only(self.shard.ask(DeleteGroups { groups }).await?)
+    }
+}

@@ -1,0 +1,209 @@
+//! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
+
+use crate::nodes::is_passing;
+use crate::queue::{QueueStanding, SettleLent, Take, TakenRecords};
+use crate::request::{Hurry, Request};
+use crate::router::Router;
+use flumen_engine::metadata::MetadataView;
+use flumen_engine::shares::{Holder, Share};
+use flumen_io::Host;
+use flumen_io::local::LocalQueue;
+use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use rkyv::{Archive, Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// As [`Take`], of as many partitions as fill the answer. Who wants no record is only told when there is one.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct TakeShared {
+    /// In whose name.
+    pub share: Share,
+    /// What is wanted.
+    pub take: Take,
+    /// The rest of the last batch may come too.
+    pub whole_batches: bool,
+}
+
+/// What the partitions have answered that had something to say.
+#[derive(Clone, Debug, Default)]
+pub struct SharedRecords {
+    /// Their records.
+    pub taken: Vec<TakenRecords>,
+    /// Their refusals.
+    pub refused: Vec<(GroupId, Error)>,
+}
+
+/// As [`SettleLent`], and as strict as Kafka: only of what the member has at this moment.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct SettleShared {
+    /// In whose name.
+    pub share: Box<str>,
+    /// What is said.
+    pub settle: SettleLent,
+}
+
+/// Asks how a share group stands in partitions; answered with none where it has not begun.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct CountShared {
+    /// The group.
+    pub share: Box<str>,
+    /// The partitions.
+    pub groups: Vec<GroupId>,
+}
+
+/// Has partitions forget a share group, which begins anew where an offset is named.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ResetShared {
+    /// The group.
+    pub share: Box<str>,
+    /// The partitions.
+    pub starts: Vec<(GroupId, Option<Offset>)>,
+}
+
+/// What a member of a share group wants of a node.
+#[derive(Clone, Debug)]
+pub struct ShareWish {
+    /// Its group.
+    pub share: Share,
+    /// Itself.
+    pub holder: Holder,
+    /// The partitions by their shards, in the order in which they are looked at.
+    pub groups: Vec<(ShardId, Vec<GroupId>)>,
+    /// As in [`Take`].
+    pub records_max: u32,
+    /// As in [`Take`].
+    pub bytes_max: usize,
+    /// As in [`TakeShared`].
+    pub whole_batches: bool,
+}
+
+impl<H: Host> Router<H> {
+    /// Has the first shard of this node lend records that has any within `wait`. One alone does, so that the bounds hold.
+    pub async fn take_shared(&self, wish: &ShareWish, wait: Duration) -> SharedRecords {
+        let until = self.host().now().plus(wait);
+        loop {
+            let mut found = SharedRecords::default();
+            for (shard, groups) in &wish.groups {
+                let wait = if wish.groups.len() == 1 { wait } else { Duration::ZERO };
+                match self.ask(*shard, self.request_of(wish, groups, wish.records_max, wait)).await {
+                    Ok(mut more) => {
+                        found.taken = more.taken;
+                        found.refused.append(&mut more.refused);
+                    }
+                    Err(error) => found.refused.extend(groups.iter().map(|group| (*group, error.clone()))),
+                }
+                if !found.taken.is_empty() {
+                    return found;
+                }
+            }
+            let left = until.since(self.host().now());
+            if !found.refused.is_empty() || left.is_zero() || wish.groups.len() <= 1 {
+                return found;
+            }
+            self.wait_for_any(wish, left).await;
+            self.host().yield_now().await;
+        }
+    }
+
+    fn request_of(
+        &self,
+        wish: &ShareWish,
+        groups: &[GroupId],
+        records_max: u32,
+        wait: Duration,
+    ) -> TakeShared {
+        let ShareWish { holder, bytes_max, whole_batches, .. } = *wish;
+        let take = Take {
+            ticket: self.next_ticket(),
+            groups: groups.to_vec(),
+            holder,
+            records_max,
+            bytes_max,
+            wait,
+        };
+        TakeShared { share: wish.share.clone(), take, whole_batches }
+    }
+
+    /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
+    pub async fn wait_for_any(&self, wish: &ShareWish, wait: Duration) {
+        let (answered, mut tickets) = (LocalQueue::unbounded(), Vec::new());
+        for (shard, groups) in &wish.groups {
+            let request = self.request_of(wish, groups, 0, wait);
+            tickets.push((*shard, request.take.ticket));
+            let (asked, answered) = (self.ask(*shard, request), answered.clone());
+            drop(self.host().spawn(async move { answered.try_push(asked.await.is_ok()) }));
+        }
+        if !tickets.is_empty() {
+            answered.pop().await;
+        }
+        tickets
+            .into_iter()
+            .for_each(|(shard, ticket)| drop(self.host().spawn(self.ask(shard, Hurry(ticket)))));
+    }
+
+    /// How a share group stands in partitions, wherever they are led.
+    pub async fn count_shared(
+        &self,
+        view: &MetadataView,
+        share: &str,
+        groups: impl Iterator<Item = GroupId>,
+    ) -> BTreeMap<GroupId, Result<Option<QueueStanding>>> {
+        self.ask_leaders(view, groups, |groups| CountShared { share: share.into(), groups }).await
+    }
+
+    /// [`ResetShared`], wherever the partitions are led.
+    pub async fn reset_shared(
+        &self,
+        view: &MetadataView,
+        share: &str,
+        starts: &BTreeMap<GroupId, Option<Offset>>,
+    ) -> BTreeMap<GroupId, Result<()>> {
+        let request = |groups: Vec<GroupId>| ResetShared {
+            share: share.into(),
+            starts: groups.into_iter().map(|group| (group, starts[&group])).collect(),
+        };
+        self.ask_leaders(view, starts.keys().copied(), request).await
+    }
+
+    /// Has all partitions of topics forget a share group.
+    ///
+    /// # Errors
+    /// One has not: it may be asked again.
+    pub async fn forget_shared(&self, view: &MetadataView, share: &str, topics: &[TopicId]) -> Result<()> {
+        let topics = topics.iter().filter_map(|topic| view.topic_by_id(*topic));
+        let all = topics.flat_map(|topic| topic.partitions.iter()).map(|partition| (partition.group, None));
+        self.reset_shared(view, share, &all.collect()).await.into_values().collect()
+    }
+
+    /// Asks each leader once about its partitions. Of those without a replica here it is not known who that is: all are tried.
+    async fn ask_leaders<A, R: Request<Answer = Vec<Result<A>>>>(
+        &self,
+        view: &MetadataView,
+        groups: impl Iterator<Item = GroupId>,
+        request: impl Fn(Vec<GroupId>) -> R,
+    ) -> BTreeMap<GroupId, Result<A>> {
+        let unled =
+            || Err(Error::new(Code::NotReady, "the partition has no leader now: ask again after a moment"));
+        let mut answers: BTreeMap<GroupId, Result<A>> = groups.map(|group| (group, unled())).collect();
+        for rank in 0.. {
+            let mut by_place: BTreeMap<_, Vec<GroupId>> = BTreeMap::new();
+            let open = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(is_passing));
+            for group in open.map(|(group, _)| *group) {
+                let replica = view.partition(group).and_then(|(_, partition)| partition.replicas.get(rank));
+                let Some(replica) = replica else { continue };
+                let known = self.leaders().of(group).and_then(|known| known.leader);
+                by_place.entry(known.unwrap_or((replica.node, replica.shard))).or_default().push(group);
+            }
+            if by_place.is_empty() {
+                break;
+            }
+            for ((node, shard), groups) in by_place {
+                match self.ask_at(node, shard, request(groups.clone())).await {
+                    Ok(given) => answers.extend(groups.into_iter().zip(given)),
+                    Err(error) => answers.extend(groups.into_iter().map(|group| (group, Err(error.clone())))),
+                }
+            }
+        }
+        answers
+    }
+}

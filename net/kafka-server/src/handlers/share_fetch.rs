@@ -1,0 +1,205 @@
+//! ShareFetch and ShareAcknowledge: what a member says of its records is durable first, then it gets more. The partitions decide
+//! all of it, as for workers of the native protocol.
+
+use super::fetch::WAIT_MS_MAX;
+use super::{partition, refusal};
+use crate::Coded;
+use crate::connection::Connection;
+use crate::share_session::{ENDS, ShareSession};
+use bytes::Bytes;
+use flumen_cores::{LeaveQueue, REFUSED_WAIT, SettleLent, SettleShared, ShareWish, TakenRecords, only};
+use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
+use flumen_engine::shares::{Rules, Share};
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_kafka::share::{Refusal, SharePartition, ShareReply, ShareRequest};
+use flumen_kafka::{Api, Header, TopicRef, codes};
+use flumen_model::{GroupId, Result, ShardId, TopicId};
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A session asks so often for its group's settings; without an answer so soon it goes on with the old ones.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
+
+impl<H: Host> Connection<H> {
+    /// Answers either request.
+    ///
+    /// # Errors
+    /// One that cannot be read.
+    pub(super) async fn share(self: &Rc<Self>, header: Header, body: &[u8]) -> Result<Vec<Bytes>> {
+        let request = ShareRequest::read(header, body)?;
+        let reply = self.in_session(request, header.api == Api::ShareFetch).await;
+        let mut reply =
+            reply.unwrap_or_else(|code| ShareReply { refusal: Refusal(code, None), ..ShareReply::default() });
+        let (brokers, mut leaders) = (LazyCell::new(|| self.brokers()), Vec::new());
+        for (topic, parts) in &mut reply.topics {
+            for (number, part) in parts {
+                let moved = codes::NOT_LEADER_OR_FOLLOWER;
+                if [part.fetched.0, part.acknowledged.0].contains(&moved) {
+                    let place = self.share_place((*topic, *number));
+                    part.leader = place.ok().and_then(|(_, group)| brokers.new_leader(group, moved));
+                    leaders.extend(part.leader);
+                }
+            }
+        }
+        let endpoints = if leaders.is_empty() { Vec::new() } else { brokers.endpoints(leaders) };
+        Ok(reply.finish(header, &endpoints))
+    }
+
+    async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> Coded<ShareReply> {
+        let host = self.server.host();
+        let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || host.entropy())?;
+        let bytes = self.share_sessions.borrow().bytes() + session.bytes();
+        if !self.share_room.borrow_mut().resize(bytes) {
+            self.end_share_session(session).await;
+            host.sleep(wait_of(&request)).await;
+            return Err(codes::SHARE_SESSION_LIMIT_REACHED);
+        }
+        let mut reply = self.acknowledge(&request, &session).await;
+        if request.epoch == ENDS {
+            self.end_share_session(session).await;
+            return Ok(reply);
+        }
+        if request.records_max > 0 {
+            self.acquire(&request, &mut session, &mut reply).await;
+        }
+        reply.lock_ms = session.lock_ms;
+        self.share_sessions.borrow_mut().keep(request, session);
+        Ok(reply)
+    }
+
+    /// Others get at once what the member still has.
+    pub(crate) async fn end_share_session(&self, session: ShareSession) {
+        for (shard, group) in session.lent_from {
+            // If it does not get through, their time is over soon.
+            let _ = self.router().ask(shard, LeaveQueue { group, line: session.holder.line }).await;
+        }
+    }
+
+    fn share_place(&self, (topic, number): SharePartition) -> Coded<(ShardId, GroupId)> {
+        let topic = self.topic(&TopicRef::Id(topic))?;
+        let partition = partition(&topic, number)?;
+        Ok((self.shard_of(partition)?, partition.group))
+    }
+
+    /// All partitions at once: they share a write.
+    async fn acknowledge(&self, request: &ShareRequest, session: &ShareSession) -> ShareReply {
+        let (mut reply, mut asked) = (ShareReply::default(), Vec::new());
+        for (named, said) in &request.partitions {
+            let part = reply.part(*named);
+            match (self.share_place(*named), session.meant(said)) {
+                _ if said.is_empty() => {}
+                (Err(code), _) => part.acknowledged = Refusal(code, None),
+                (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
+                (Ok((shard, group)), Ok(spoken)) => {
+                    let settle = SettleLent { group, member: session.holder.member, spoken };
+                    let settle = SettleShared { share: request.group.as_str().into(), settle };
+                    asked.push((*named, self.server.host().spawn(self.router().ask(shard, settle))));
+                }
+            }
+        }
+        for (named, settled) in asked {
+            if let Err(error) = settled.await {
+                reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
+            }
+        }
+        reply
+    }
+
+    async fn acquire(&self, request: &ShareRequest, session: &mut ShareSession, reply: &mut ShareReply) {
+        let is_new = self.learn_group(&request.group, session).await;
+        let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<GroupId>>::new(), BTreeMap::new());
+        for named in &session.partitions {
+            match (self.share_place(*named), &is_new) {
+                (Ok((shard, group)), _) if session.may_read(named.0) => {
+                    by_shard.entry(shard).or_default().push(group);
+                    names.insert(group, *named);
+                }
+                (Err(code), _) => reply.part(*named).fetched = Refusal(code, None),
+                (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
+                // This core has heard of the topic just now.
+                _ => {}
+            }
+        }
+        session.turn = session.turn.wrapping_add(1);
+        let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
+        let wish = ShareWish {
+            share: Share { name: request.group.as_str().into(), terms: session.group.terms() },
+            holder: session.holder,
+            groups: in_turn(by_shard, session.turn),
+            records_max: request.records_max.unsigned_abs(),
+            bytes_max: bytes_max.min(self.shard().limits().reply_bytes_per_connection_max),
+            whole_batches: request.whole_batches,
+        };
+        if is_new == Ok(true) {
+            self.router().wait_for_any(&wish, Duration::ZERO).await;
+        }
+        let is_whole = !names.is_empty() && names.len() == session.partitions.len();
+        let found =
+            self.router().take_shared(&wish, if is_whole { wait_of(request) } else { Duration::ZERO }).await;
+        let is_refused = found.taken.is_empty() && !(is_whole && found.refused.is_empty());
+        let bytes = found.taken.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
+        self.note_owners(wish.groups.iter().map(|(shard, _)| *shard), bytes);
+        for (group, error) in found.refused {
+            self.figures().refused(&error);
+            reply.part(names[&group]).fetched = refusal(Api::ShareFetch, &error);
+        }
+        for TakenRecords { group, lent, records } in found.taken {
+            session.lent_from.extend(self.share_place(names[&group]));
+            let part = reply.part(names[&group]);
+            part.acquired = lent.iter().map(|lent| (lent.first..lent.end, lent.deliveries)).collect();
+            part.records = records;
+        }
+        // Clients ask again at once, whatever they were told.
+        if self.was_refused.replace(is_refused) && is_refused {
+            self.server.host().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+        }
+    }
+
+    /// Tells the coordinator of topics that are new to the session, and learns the group's settings. Whether there were any.
+    async fn learn_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
+        let (host, view) = (self.server.host(), self.view());
+        let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
+        topics.dedup();
+        topics.retain(|topic| view.topic_by_id(*topic).is_some());
+        let is_new = !topics.iter().all(|topic| session.may_read(*topic));
+        if is_new {
+            let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::Read(topics.clone()) };
+            session.group = self.router().ask_groups(read).await?;
+        } else if host.now() < session.ask_at {
+            return Ok(false);
+        } else {
+            let asked = self.router().ask_groups(DescribeShareGroups { groups: vec![name.to_owned()] });
+            if let Ok(Ok(told)) = timeout(host, ANSWERED_WITHIN, host.spawn(asked)).await {
+                session.group = only(told).map(|group| group.stored).unwrap_or_default();
+            }
+        }
+        session.ask_at = host.now().plus(ASK_EVERY);
+        let terms = session.group.terms();
+        let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
+            let own = (topic.name.as_str() == name).then(|| self.shard().settings_of(topic));
+            Rules::of(&terms, own.as_ref().filter(|settings| settings.is_queue())).lock
+        });
+        session.lock_ms = locks.min().unwrap_or(Rules::KAFKA.lock).as_millis() as i32;
+        Ok(is_new)
+    }
+}
+
+fn wait_of(request: &ShareRequest) -> Duration {
+    Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64)
+}
+
+/// Shards and their partitions, so that each is the very first in some turn.
+fn in_turn(by_shard: BTreeMap<ShardId, Vec<GroupId>>, turn: usize) -> Vec<(ShardId, Vec<GroupId>)> {
+    let mut shards = Vec::from_iter(by_shard);
+    let count = shards.len().max(1);
+    shards.rotate_left(turn % count);
+    for (_, groups) in &mut shards {
+        let first = turn / count % groups.len();
+        groups.rotate_left(first);
+    }
+    shards
+}

@@ -1,0 +1,272 @@
+//! Share groups at their coordinator: a member's heartbeat, and what admins ask. How far a group has come its partitions know,
+//! wherever they are led.
+
+use super::consumers::numbers;
+use super::groups::{GROUP_OPERATIONS, owned};
+use super::{name_of, outcome, partition, refusal, signed, text};
+use crate::connection::Connection;
+use bytes::Bytes;
+use flumen_cores::{QueueStanding, only};
+use flumen_engine::groups::{
+    AlterShareGroup, ConsumerDescription, DescribeShareGroups, ShareChange, ShareGroup,
+    ShareGroupDescription, ShareHeartbeat,
+};
+use flumen_engine::metadata::MetadataView;
+use flumen_io::{Host, Stream};
+use flumen_kafka::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition as AlteredPartition,
+    AlterShareGroupOffsetsResponseTopic as AlteredTopic,
+};
+use flumen_kafka::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
+use flumen_kafka::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as AskedGroup;
+use flumen_kafka::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
+    share_group_describe_response as described, share_group_heartbeat_response as heard,
+};
+use flumen_kafka::share::Refusal;
+use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
+use flumen_kafka::{Api, Header};
+use flumen_model::{Code, Error, GroupId, Kind, Offset, Result, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl<H: Host> Connection<H> {
+    pub(super) async fn share_heartbeat(
+        &self,
+        request: ShareGroupHeartbeatRequest,
+        _version: i16,
+    ) -> ShareGroupHeartbeatResponse {
+        let question = ShareHeartbeat {
+            group: owned(&request.group_id),
+            member: owned(&request.member_id),
+            epoch: request.member_epoch,
+            client_id: self.client.borrow().clone(),
+            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            topics: request
+                .subscribed_topic_names
+                .map(|names| names.iter().map(|name| owned(name)).collect()),
+        };
+        let told = self.router().ask_groups(question).await;
+        let (code, message) = outcome(Api::ShareGroupHeartbeat, &told);
+        let response =
+            ShareGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
+        let Ok(told) = told else { return response };
+        let assignment = told.assigned.map(|assigned| {
+            let topics = assigned.into_iter().map(|(topic, partitions)| {
+                heard::TopicPartitions::default().with_topic_id(topic.0).with_partitions(numbers(partitions))
+            });
+            heard::Assignment::default().with_topic_partitions(topics.collect())
+        });
+        response
+            .with_member_id(Some(text(told.member)))
+            .with_member_epoch(told.epoch)
+            .with_heartbeat_interval_ms(told.again_ms)
+            .with_assignment(assignment)
+    }
+
+    async fn share_group(&self, group: &str) -> Result<ShareGroupDescription> {
+        only(self.router().ask_groups(DescribeShareGroups { groups: vec![group.to_owned()] }).await?)
+    }
+
+    /// What is durable of a share group; nothing of one that is not there yet.
+    pub(super) async fn stored_share_group(&self, group: &str) -> Result<ShareGroup> {
+        or_new(self.share_group(group).await.map(|group| group.stored))
+    }
+
+    pub(super) async fn alter_share_group(&self, group: &str, change: ShareChange) -> Result<()> {
+        self.router().ask_groups(AlterShareGroup { group: group.to_owned(), change }).await.map(drop)
+    }
+
+    pub(super) async fn describe_share_groups(
+        &self,
+        request: ShareGroupDescribeRequest,
+        _version: i16,
+    ) -> ShareGroupDescribeResponse {
+        let mut response = ShareGroupDescribeResponse::default();
+        for id in BTreeSet::from_iter(request.group_ids) {
+            let found = self.share_group(&id).await;
+            let (code, message) = outcome(Api::ShareGroupDescribe, &found);
+            let mut group = described::DescribedGroup::default()
+                .with_group_id(id)
+                .with_error_code(code)
+                .with_error_message(message);
+            if let Ok(ShareGroupDescription { live, .. }) = found {
+                group = group
+                    .with_group_state(text(live.status.name()))
+                    .with_group_epoch(live.epoch)
+                    .with_assignment_epoch(live.assignment_epoch)
+                    .with_assignor_name(text(live.assignor))
+                    .with_members(live.members.into_iter().map(|one| member(&self.view(), one)).collect());
+            }
+            if request.include_authorized_operations {
+                group.authorized_operations = GROUP_OPERATIONS;
+            }
+            response.groups.push(group);
+        }
+        response
+    }
+
+    pub(super) async fn describe_share_offsets(&self, header: Header, body: Bytes) -> Result<Bytes> {
+        let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+        for asked in share_offsets::read(header, body)?.groups.iter().filter(|one| seen.insert(&one.group_id))
+        {
+            let (topics, refusal) = match self.share_offsets(asked).await {
+                Ok(topics) => (topics, Refusal::default()),
+                Err(error) => (Vec::new(), refusal(header.api, &error)),
+            };
+            groups.push(GroupOffsets { group: owned(&asked.group_id), refusal, topics });
+        }
+        Ok(share_offsets::reply(header, &groups))
+    }
+
+    async fn share_offsets(
+        &self,
+        asked: &AskedGroup,
+    ) -> Result<Vec<(String, TopicId, Vec<PartitionOffset>)>> {
+        let view = &self.view();
+        let named: Vec<(String, Vec<i32>)> = match &asked.topics {
+            Some(topics) => {
+                topics.iter().map(|topic| (owned(&topic.topic_name), topic.partitions.clone())).collect()
+            }
+            None => {
+                let read = self.stored_share_group(&asked.group_id).await?.topics;
+                let read = read.iter().filter_map(|topic| view.topic_by_id(*topic));
+                read.map(|topic| (topic.name.to_string(), (0..topic.partitions.len() as i32).collect()))
+                    .collect()
+            }
+        };
+        let groups = named
+            .iter()
+            .flat_map(|(name, numbers)| numbers.iter().flat_map(|number| group_of(view, name, *number)));
+        let found = all_led(self.router().count_shared(view, &asked.group_id, groups).await)?;
+        let offset = |name: &str, number| {
+            let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
+            match group_of(view, name, number).map(|group| &found[&group]) {
+                Ok(Ok(Some(QueueStanding { counts, first, .. }))) => {
+                    let lag = signed(counts.ready + counts.lent + counts.waiting + counts.dead);
+                    PartitionOffset { start: signed(first.0), lag, ..unknown }
+                }
+                Ok(Err(error)) => {
+                    PartitionOffset { refusal: refusal(Api::DescribeShareGroupOffsets, error), ..unknown }
+                }
+                Ok(Ok(None)) | Err(_) => unknown,
+            }
+        };
+        let topics = named.iter().map(|(name, numbers)| {
+            (name.clone(), id_of(view, name), numbers.iter().map(|number| offset(name, *number)).collect())
+        });
+        Ok(topics.collect())
+    }
+
+    pub(super) async fn alter_share_offsets(
+        &self,
+        request: AlterShareGroupOffsetsRequest,
+        _version: i16,
+    ) -> AlterShareGroupOffsetsResponse {
+        let altered = self.reset_share_group(&request).await;
+        let (code, message) = outcome(Api::AlterShareGroupOffsets, &altered);
+        let response =
+            AlterShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message);
+        response.with_responses(altered.unwrap_or_default())
+    }
+
+    async fn reset_share_group(&self, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<AlteredTopic>> {
+        let (name, view) = (request.group_id.as_str(), &self.view());
+        or_new(self.share_group(name).await.and_then(ShareGroupDescription::without_members))?;
+        let read = request.topics.iter().filter_map(|topic| Some(view.topic(topic.topic_name.as_str())?.id));
+        self.alter_share_group(name, ShareChange::Read(read.collect())).await?;
+        let starts = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().filter_map(|part| {
+                let group = group_of(view, &topic.topic_name, part.partition_index).ok()?;
+                Some((group, u64::try_from(part.start_offset).ok().map(Offset)))
+            })
+        });
+        let done = all_led(self.router().reset_shared(view, name, &starts.collect()).await)?;
+        let topics = request.topics.iter().map(|topic| {
+            let parts = topic.partitions.iter().map(|part| {
+                let done = group_of(view, &topic.topic_name, part.partition_index)
+                    .and_then(|group| done[&group].clone());
+                let (code, message) = outcome(Api::AlterShareGroupOffsets, &done);
+                AlteredPartition::default()
+                    .with_partition_index(part.partition_index)
+                    .with_error_code(code)
+                    .with_error_message(message)
+            });
+            AlteredTopic::default()
+                .with_topic_name(topic.topic_name.clone())
+                .with_topic_id(id_of(view, &topic.topic_name).0)
+                .with_partitions(parts.collect())
+        });
+        Ok(topics.collect())
+    }
+
+    pub(super) async fn delete_share_offsets(
+        &self,
+        request: DeleteShareGroupOffsetsRequest,
+        _version: i16,
+    ) -> DeleteShareGroupOffsetsResponse {
+        let (name, view, api) = (request.group_id.as_str(), &self.view(), Api::DeleteShareGroupOffsets);
+        let named: BTreeSet<TopicId> =
+            request.topics.iter().map(|topic| id_of(view, &topic.topic_name)).collect();
+        let forgotten = async {
+            let mut topics = self.share_group(name).await?.without_members()?.topics;
+            topics.retain(|topic| named.contains(topic));
+            self.router().forget_shared(view, name, &topics).await?;
+            self.alter_share_group(name, ShareChange::Forget(topics)).await
+        };
+        let forgotten = forgotten.await;
+        let topics = request.topics.iter().filter(|_| forgotten.is_ok()).map(|topic| {
+            let (code, message) = outcome(api, &group_of(view, &topic.topic_name, 0));
+            DeletedTopic::default()
+                .with_topic_name(topic.topic_name.clone())
+                .with_topic_id(id_of(view, &topic.topic_name).0)
+                .with_error_code(code)
+                .with_error_message(message)
+        });
+        let (code, message) = outcome(api, &forgotten);
+        let response =
+            DeleteShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message);
+        response.with_responses(topics.collect())
+    }
+}
+
+fn or_new(group: Result<ShareGroup>) -> Result<ShareGroup> {
+    match group {
+        Err(error) if error.code == Code::UnknownSubscription => Ok(ShareGroup::default()),
+        group => group,
+    }
+}
+
+/// What passes is said of the whole group: only then admin clients ask again.
+fn all_led<T>(answers: BTreeMap<GroupId, Result<T>>) -> Result<BTreeMap<GroupId, Result<T>>> {
+    let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
+    let passing = errors.find(|error| matches!(error.code.kind(), Kind::Retry | Kind::NotLeader)).cloned();
+    passing.map_or(Ok(answers), Err)
+}
+
+fn group_of(view: &MetadataView, topic: &str, number: i32) -> Result<GroupId> {
+    let found = view.topic(topic).and_then(|topic| partition(topic, number).ok());
+    found
+        .map(|partition| partition.group)
+        .ok_or_else(|| Error::new(Code::UnknownTopic, "there is no such topic or partition"))
+}
+
+/// Zeros of a topic that there is not.
+fn id_of(view: &MetadataView, topic: &str) -> TopicId {
+    view.topic(topic).map_or(TopicId(Default::default()), |topic| topic.id)
+}
+
+fn member(view: &MetadataView, member: ConsumerDescription) -> described::Member {
+    let topics = member.assigned.into_iter().filter_map(|(id, partitions)| {
+        let topic = described::TopicPartitions::default().with_topic_name(name_of(view.topic_by_id(id)?));
+        Some(topic.with_topic_id(id.0).with_partitions(numbers(partitions)))
+    });
+    described::Member::default()
+        .with_assignment(described::Assignment::default().with_topic_partitions(topics.collect()))
+        .with_member_id(text(member.member))
+        .with_member_epoch(member.epoch)
+        .with_client_id(text(member.client_id))
+        .with_client_host(text(member.client_host))
+        .with_subscribed_topic_names(member.topics.into_iter().map(|name| TopicName(text(name))).collect())
+}

@@ -1,0 +1,165 @@
+//! Share sessions (KIP-932): which partitions a member reads at this node, and which have lent it something. A session belongs to
+//! its connection, and ends with it. Pure.
+
+use crate::Coded;
+use flumen_engine::groups::ShareGroup;
+use flumen_engine::shares::{Holder, Member, Verdict};
+use flumen_io::Mono;
+use flumen_kafka::codes;
+use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
+use flumen_model::limits::NAME_BYTES_MAX;
+use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+/// Epochs with a meaning of their own.
+const BEGINS: i32 = 0;
+pub(crate) const ENDS: i32 = -1;
+/// What a session takes in memory with its names and settings, and each partition or topic in it.
+const SESSION_BYTES: usize = 2048;
+const PARTITION_BYTES: usize = 40;
+
+/// The sessions of a connection, by group and member; clients have one.
+#[derive(Debug, Default)]
+pub(crate) struct ShareSessions {
+    all: BTreeMap<(String, String), ShareSession>,
+    bytes: usize,
+}
+
+/// One member at this node.
+#[derive(Debug)]
+pub(crate) struct ShareSession {
+    pub(crate) holder: Holder,
+    next_epoch: i32,
+    pub(crate) partitions: BTreeSet<SharePartition>,
+    /// Counts its fetches: each begins with another partition, so that a full one starves no other.
+    pub(crate) turn: usize,
+    pub(crate) lent_from: BTreeSet<(ShardId, GroupId)>,
+    /// The group as its coordinator told it, and when to ask again.
+    pub(crate) group: ShareGroup,
+    pub(crate) ask_at: Mono,
+    /// So long records are lent to it, at least.
+    pub(crate) lock_ms: i32,
+}
+
+impl ShareSessions {
+    /// Takes out the session that a request begins or goes on with. `line` draws a number for a new one.
+    pub(crate) fn enter(
+        &mut self,
+        request: &ShareRequest,
+        is_fetch: bool,
+        line: impl FnOnce() -> u64,
+    ) -> Coded<ShareSession> {
+        let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
+        if !is_name(&request.group) || !is_name(&request.member) {
+            return Err(codes::INVALID_REQUEST);
+        }
+        let key = (request.group.clone(), request.member.clone());
+        match (request.epoch, self.all.get(&key)) {
+            (BEGINS, _) if !is_fetch => return Err(codes::INVALID_SHARE_SESSION_EPOCH),
+            (BEGINS, _) if request.partitions.values().any(|said| !said.is_empty()) => {
+                return Err(codes::INVALID_REQUEST);
+            }
+            (BEGINS, _) | (ENDS, Some(_)) => {}
+            (_, None) => return Err(codes::SHARE_SESSION_NOT_FOUND),
+            (epoch, Some(session)) if epoch != session.next_epoch => {
+                return Err(codes::INVALID_SHARE_SESSION_EPOCH);
+            }
+            (_, Some(_)) => {}
+        }
+        let known = self.all.remove(&key).inspect(|session| self.bytes -= session.bytes());
+        let mut session = known.unwrap_or_else(|| ShareSession::new(&request.member, line()));
+        session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
+        if request.epoch == BEGINS {
+            session.partitions.clear();
+        }
+        session.partitions.extend(request.partitions.keys().filter(|_| is_fetch));
+        for (topic, numbers) in &request.forgotten {
+            numbers.iter().for_each(|number| _ = session.partitions.remove(&(*topic, *number)));
+        }
+        Ok(session)
+    }
+
+    /// Puts it back.
+    pub(crate) fn keep(&mut self, request: ShareRequest, session: ShareSession) {
+        self.bytes += session.bytes();
+        self.all.insert((request.group, request.member), session);
+    }
+
+    /// What those take that are not taken out.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn into_all(self) -> impl Iterator<Item = ShareSession> {
+        self.all.into_values()
+    }
+}
+
+impl ShareSession {
+    fn new(member: &str, line: u64) -> ShareSession {
+        // Only this process ever sees the number.
+        let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
+        ShareSession {
+            holder: Holder { member, line },
+            next_epoch: BEGINS,
+            partitions: BTreeSet::new(),
+            turn: 0,
+            lent_from: BTreeSet::new(),
+            group: ShareGroup::default(),
+            ask_at: Mono::default(),
+            lock_ms: 0,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        SESSION_BYTES
+            + PARTITION_BYTES * (self.partitions.len() + self.lent_from.len() + self.group.topics.len())
+    }
+
+    /// Whether the coordinator knows that the group reads a topic. Until then no partition must.
+    pub(crate) fn may_read(&self, topic: TopicId) -> bool {
+        self.group.topics.binary_search(&topic).is_ok()
+    }
+
+    /// What a member means, in runs of neighbours.
+    ///
+    /// # Errors
+    /// [`Code::InvalidRequest`] says what is wrong with it.
+    pub(crate) fn meant(&self, said: &[Acknowledgement]) -> Result<Vec<(Offset, Offset, Verdict)>> {
+        let wrong = |what| Err(Error::new(Code::InvalidRequest, what));
+        let mut runs: Vec<(Offset, Offset, Verdict)> = Vec::new();
+        for Acknowledgement { first, last, types } in said {
+            if !(0..=*last).contains(first) {
+                return wrong("an acknowledgement names its first offset, then its last");
+            }
+            let (mut from, count) = (Offset(*first as u64), last.abs_diff(*first) + 1);
+            if ![1, count].contains(&(types.len() as u64)) {
+                return wrong("an acknowledgement has one type, or one for each record");
+            }
+            for kind in types {
+                let verdict = match kind {
+                    // A gap: there was no record to do.
+                    0 | 1 => Verdict::Accept,
+                    2 => Verdict::Release(None),
+                    3 => Verdict::Reject,
+                    4 if self.group.may_renew() => Verdict::Renew,
+                    4 => {
+                        return Err(Error::new(
+                            Code::NotLent,
+                            "the group's share.renew.acknowledge.enable is false",
+                        ));
+                    }
+                    _ => return wrong("an acknowledgement's type is 0 to 4"),
+                };
+                let end = from.plus(count / types.len() as u64);
+                match runs.last_mut().filter(|last| (last.1, last.2) == (from, verdict)) {
+                    Some(last) => last.1 = end,
+                    None => runs.push((from, end, verdict)),
+                }
+                from = end;
+            }
+        }
+        Ok(runs)
+    }
+}
