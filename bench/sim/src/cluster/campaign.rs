@@ -2,7 +2,7 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use super::logbook::Logbook;
-use super::plan::{ClusterPlan, ClusterScenario};
+use super::plan::{ClusterPlan, ClusterScenario, scenarios};
 use super::run::{ClusterVerdict, run};
 use super::shrink::shrink;
 use crate::oracle::Promise;
@@ -91,7 +91,8 @@ impl Campaign {
 
     fn logbook(&self) -> io::Result<Logbook> {
         let Some(path) = &self.resume else { return Ok(Logbook::new(self.seeds.0)) };
-        let (scenario, outage) = (self.scenario.map_or("drawn", |one| one.name), self.outage_max);
+        let drawn = format!("drawn of {}", scenarios().count());
+        let (scenario, outage) = (self.scenario.map_or(drawn.as_str(), |one| one.name), self.outage_max);
         let about = format!("scenario {scenario}, outages of {outage:?}, except {:?}", self.except);
         let book = Logbook::open(path, &about, self.seeds.0)
             .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;

@@ -117,7 +117,8 @@ impl Committer {
 
     /// Looks where the group stands.
     async fn look(&mut self) -> bool {
-        if self.chance.one_in(1, if self.scene.plan.are_restless { 2 } else { 4 }) {
+        let plan = &self.scene.plan;
+        if !plan.is_one_by_one && self.chance.one_in(1, if plan.are_restless { 2 } else { 4 }) {
             // Whoever coordinated the group once must know that it does not any more.
             self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
             self.asker.turn_to(site::kafka(self.at));
@@ -169,7 +170,7 @@ impl Committer {
             told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
         // Every node takes commits, and passes them on.
         named.into_iter().for_each(|node| self.scene.coordinates(node));
-        self.at = named.filter(|node| *node != self.at).unwrap_or((self.at + 1) % self.scene.plan.nodes);
+        self.at = self.scene.plan.next_asked(self.at, named);
         self.asker.turn_to(site::kafka(self.at));
     }
 }

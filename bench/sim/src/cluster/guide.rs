@@ -70,6 +70,15 @@ impl Guide {
         Guide { patience, ..self }
     }
 
+    /// Of the partition with the same number in a topic that the oracle does not know.
+    pub(super) fn of_topic(self, name: &'static str) -> Guide {
+        Guide { topic: TopicName(StrBytes::from_static_str(name)), ..self }
+    }
+
+    pub(super) fn hang_up(&mut self) {
+        self.asker.hang_up();
+    }
+
     /// The partition that it is about.
     pub(super) fn key(&self) -> PartKey {
         self.key
@@ -107,12 +116,12 @@ impl Guide {
     /// The node that was asked does not lead, or does not answer.
     pub(super) async fn look_elsewhere(&mut self) {
         self.scene.host.sleep(LOOK_AGAIN).await;
-        let named = self.told().await.map(|(node, _)| node).filter(|node| *node != self.at);
-        self.turn_to(named.unwrap_or((self.at + 1) % self.scene.plan.nodes));
+        let named = self.told().await.map(|(node, _)| node);
+        self.turn_to(self.scene.plan.next_asked(self.at, named));
     }
 
     /// The leader that the node's metadata name, and its term.
-    async fn told(&mut self) -> Option<(usize, i32)> {
+    pub(super) async fn told(&mut self) -> Option<(usize, i32)> {
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
         let told: MetadataResponse = self.ask(Api::Metadata, &request).await?;
         let topic = told.topics.iter().find(|topic| topic.name.as_ref() == Some(&self.topic))?;
@@ -121,7 +130,7 @@ impl Guide {
         let node =
             (0..self.scene.plan.nodes).find(|node| site::ip(*node).to_string() == broker.host.as_str())?;
         // A node that shows itself alone says nothing of who leads.
-        if told.brokers.len() > 1 && part.leader_epoch >= 0 {
+        if told.brokers.len() > 1 && part.leader_epoch >= 0 && self.topic == site::topic() {
             self.scene.leads(self.key, part.leader_epoch, node);
         }
         Some((node, part.leader_epoch))

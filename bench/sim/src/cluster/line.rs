@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::oracle::{ProducerKind, Promise};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::{Host, Mono};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -26,6 +26,8 @@ const IN_FLIGHT_MAX: u64 = 5;
 const RECORDS_MAX: u64 = 8;
 /// A slow client's `retry.backoff.max.ms`.
 const BACK_OFF_MS_MAX: u64 = 3_000;
+/// A node that was away leads its partitions again within this time.
+const LOYAL_FOR: Duration = Duration::from_secs(16);
 const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
 /// A repeat of what the node has forgotten the offset of.
@@ -103,7 +105,11 @@ impl Line {
             if !self.has_identity().await || self.round().await == Turn::Elsewhere {
                 let wait = self.chance.below(self.back_off_ms + 1);
                 self.scene.host.sleep(Duration::from_millis(wait)).await;
-                self.guide.look_elsewhere().await;
+                let acked_at = Mono(self.progress.acked_at.get());
+                let is_loyal = self.scene.plan.are_loyal && acked_at.0 > 0;
+                if !is_loyal || self.scene.host.now().since(acked_at) > LOYAL_FOR {
+                    self.guide.look_elsewhere().await;
+                }
             }
             // Among partitions under full load one is hardly written to.
             let plan = &self.scene.plan;

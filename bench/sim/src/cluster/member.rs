@@ -79,7 +79,8 @@ impl Member {
     pub(super) async fn run(mut self) {
         // Members stay until everything is verified: when one ends, the others must share anew.
         while !self.scene.book.is_broken() {
-            let is_over = self.scene.is_over();
+            // Where it is judged how soon all are served, nobody stays away or holds up the others by himself.
+            let is_steady = self.scene.is_over() || self.scene.plan.is_one_by_one;
             if self.belonging.is_none() {
                 self.join().await;
             } else if self.now() >= self.beats_at {
@@ -87,9 +88,9 @@ impl Member {
             } else {
                 let calm = if self.scene.plan.are_restless { 40 } else { 120 };
                 match self.chance.below(calm) {
-                    0 if !is_over => self.die(),
-                    1 if !is_over => self.leave().await,
-                    2 if !is_over => self.fall_silent().await,
+                    0 if !is_steady => self.die(),
+                    1 if !is_steady => self.leave().await,
+                    2 if !is_steady => self.fall_silent().await,
                     3..=5 => self.haunt().await,
                     6..=40 => self.commit().await,
                     41..=70 => self.look().await,
@@ -124,7 +125,7 @@ impl Member {
         let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
         let named =
             told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
-        self.at = named.filter(|node| *node != self.at).unwrap_or((self.at + 1) % self.scene.plan.nodes);
+        self.at = self.scene.plan.next_asked(self.at, named);
         self.asker.turn_to(site::kafka(self.at));
     }
 

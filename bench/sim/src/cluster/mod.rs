@@ -6,6 +6,7 @@
 //! - `site` is a machine and the node on it; `scene` is what all who take part share.
 //! - `guide` finds leaders; `line` sends, `reader` reads, `member` and `group` commit, `operator` makes and deletes, `verify` looks at
 //!   everything at the end.
+//! - `queue` is a queue beside the topic, with its workers.
 //! - `judges` has what only several machines can break; the rest is the oracle's, as for a lone node.
 //! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many, and keeps a `logbook` of them.
 
@@ -18,6 +19,7 @@ mod logbook;
 mod member;
 mod operator;
 pub mod plan;
+mod queue;
 mod reader;
 pub mod run;
 mod scene;

@@ -154,6 +154,9 @@ impl Operator {
         self.scene.count("topics made", 1);
         self.scene.book.oracle.borrow_mut().topics.made(key);
         self.topics[which] = Some(key);
+        if self.scene.plan.with_the_operator {
+            self.fill(key).await;
+        }
     }
 
     async fn delete(&mut self, which: usize, key: TopicKey) {

@@ -150,6 +150,10 @@ pub struct ClusterPlan {
     pub with_the_members: bool,
     /// Somebody reads everything from the start again and again.
     pub has_rereader: bool,
+    /// Producers send again to the node that acked last, until it leads again.
+    pub are_loyal: bool,
+    /// Workers at a queue beside the topic.
+    pub workers: u32,
     /// What happens, in this order.
     pub troubles: Vec<Trouble>,
     /// Promises that are known to be broken, and not looked at.
@@ -189,6 +193,8 @@ impl ClusterPlan {
             with_the_operator: false,
             with_the_members: false,
             has_rereader: false,
+            are_loyal: false,
+            workers: 0,
             troubles,
             except: Vec::new(),
         };
@@ -200,6 +206,12 @@ impl ClusterPlan {
 }
 
 impl ClusterPlan {
+    /// Whom a client asks when the node that it is `at` has named somebody, or nobody. It distrusts one that names itself; but not
+    /// where it is judged how soon it is served, since the next node may be the dead one.
+    pub(super) fn next_asked(&self, at: usize, named: Option<usize>) -> usize {
+        named.filter(|node| *node != at || self.is_one_by_one).unwrap_or((at + 1) % self.nodes)
+    }
+
     /// How long a client waits for an answer. Kafka's wait for 30 s, unless they are told otherwise.
     pub(super) fn patience(&self, client: u32) -> Duration {
         let drawn = Chance::of(self.seed, 0xca1f + u64::from(client)).below(8);

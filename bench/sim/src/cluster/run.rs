@@ -6,6 +6,7 @@ use super::line::{Line, Progress};
 use super::member::Member;
 use super::operator::Operator;
 use super::plan::ClusterPlan;
+use super::queue::Queue;
 use super::scene::{Book, Scene};
 use super::site::{self, Site};
 use super::trouble::Trouble;
@@ -135,6 +136,7 @@ async fn conduct(scene: &Rc<Scene>) {
     if !forms(scene).await {
         return;
     }
+    let queue = Queue::begin(scene).await;
     if !scene.plan.apart.is_zero() {
         scene.part_nodes();
     }
@@ -199,6 +201,9 @@ async fn conduct(scene: &Rc<Scene>) {
     verify::all_are_served(scene, &lines).await;
     scene.end();
     verify::all_is_settled(scene, &lines).await;
+    if let Some(queue) = queue {
+        queue.finish().await;
+    }
     verify::all_have_everything(scene).await;
     verify::all_is_there(scene).await;
 }

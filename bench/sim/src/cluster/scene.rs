@@ -75,6 +75,8 @@ pub(super) struct Scene {
     told: RefCell<BTreeMap<PartKey, (u64, u64)>>,
     /// Who acked last.
     leader: Cell<usize>,
+    /// Who lent records of the queue last.
+    pub(super) lender: Cell<usize>,
     /// Who coordinates the groups, as clients are told.
     coordinator: Cell<usize>,
     /// What troubles wait for: what an operator has asked for so far, or members were told.
@@ -106,6 +108,7 @@ impl Scene {
             topic,
             told: RefCell::default(),
             leader: Cell::new(0),
+            lender: Cell::new(0),
             coordinator: Cell::new(0),
             orders: Cell::new(0),
             is_near: Cell::new(false),

@@ -23,7 +23,7 @@ const fn story(
 }
 
 /// All of them.
-pub(super) const STORIES: [ClusterScenario; 18] = [
+pub(super) const STORIES: [ClusterScenario; 20] = [
     story(
         "deposed",
         "A leader that others do not hear goes on taking batches; what it took is cut off later, and it may lead again.",
@@ -113,7 +113,7 @@ pub(super) const STORIES: [ClusterScenario; 18] = [
     story(
         "old-metadata",
         "Nodes die while topics come and go, and begin again with older metadata.",
-        &[Kind::KillAtChange, Kind::PowerAtChange, Kind::Power],
+        &[Kind::KillAtChange, Kind::PowerAtChange, Kind::Power, Kind::Blackout],
         |chance, plan| {
             (plan.has_operator, plan.with_the_operator) = (true, true);
             // What one shard has written the metadata's may not know yet: theirs is slow.
@@ -221,13 +221,15 @@ pub(super) const STORIES: [ClusterScenario; 18] = [
         "Bits of one disk flip, and everything on it is read again and again while its node leads.",
         &[Kind::Rot, Kind::Stop],
         |_, plan| {
-            (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 50);
+            (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 100);
             (plan.has_rereader, plan.has_operator) = (true, false);
             plan.troubles.truncate(3);
             // What others have is asked for meanwhile.
             plan.troubles.iter_mut().for_each(|one| one.lasts = one.lasts.min(Duration::from_secs(1)));
             (plan.troubles[0].kind, plan.troubles[0].aim.path) = (Kind::Rot, "/t/".to_string());
-            plan.troubles[0].lasts = Duration::from_secs(2);
+            // By then there is more than a cache holds.
+            (plan.troubles[0].after, plan.troubles[0].lasts) =
+                (Duration::from_secs(1), Duration::from_secs(2));
         },
     ),
     story(
@@ -255,6 +257,44 @@ pub(super) const STORIES: [ClusterScenario; 18] = [
                 if matches!(trouble.whom, Whom::Node(_)) {
                     trouble.whom = Whom::Node(chance.below(5) as usize);
                 }
+            }
+        },
+    ),
+    story(
+        "back-again",
+        "A leader whose last batches were cut off leads again, and only then their producers send them again.",
+        &[Kind::Alone],
+        |chance, plan| {
+            (plan.partitions, plan.cores, plan.are_loyal) = (1, 1, true);
+            (plan.has_operator, plan.members, plan.replicas_min) = (false, 0, 1);
+            plan.troubles.truncate(1);
+            whoever_leads(chance, plan, (2_000, 3_000));
+        },
+    ),
+    story(
+        "queue",
+        "Workers accept, release, reject, renew, fall silent and die, while the leaders of their queue come and go.",
+        &[
+            Kind::Kill,
+            Kind::KillAtChange,
+            Kind::Stop,
+            Kind::Pause,
+            Kind::Power,
+            Kind::PowerAtChange,
+            Kind::Blackout,
+            Kind::Alone,
+            Kind::Mute,
+            Kind::Isolate,
+            Kind::SlowDisk,
+            Kind::HangingDisk,
+        ],
+        |chance, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.large) = (1, 1, plan.cores.min(2), 0);
+            (plan.has_operator, plan.members, plan.workers) = (false, 0, chance.between(2, 5) as u32);
+            plan.apart = Duration::from_millis(chance.below(3) * chance.below(10));
+            for trouble in &mut plan.troubles {
+                trouble.after += Duration::from_millis(chance.between(200, 1_500));
+                trouble.whom = if trouble.whom == Whom::Leader { Whom::Lender } else { trouble.whom };
             }
         },
     ),

@@ -33,6 +33,8 @@ pub enum Kind {
     Power,
     /// The same, soon after a certain change of its disk.
     PowerAtChange,
+    /// All machines lose their power at once.
+    Blackout,
     /// Its machine gets an empty disk in the place of the old one.
     NewDisk,
     /// Nobody reaches the machine, and it reaches nobody.
@@ -94,6 +96,8 @@ pub enum Whom {
     Leader,
     /// The node that coordinates the consumer groups.
     Coordinator,
+    /// The node that lent records of the queue last.
+    Lender,
     /// This one.
     Node(usize),
     /// Whoever leads next, as soon as it does: it has votes, and nothing else yet.
@@ -129,6 +133,7 @@ impl Trouble {
             _ if self.kind == Kind::Rot => scene.plan.rotten,
             Whom::Leader => before,
             Whom::Coordinator => scene.coordinator(),
+            Whom::Lender => scene.lender.get(),
             Whom::Node(node) => node,
             Whom::Next | Whom::Voter => {
                 let Some(next) = next_leader(&scene, before).await else { return };
@@ -144,6 +149,7 @@ impl Trouble {
             Kind::Kill => site.kill(lasts),
             Kind::KillAtChange => site.at_change(self.aim, lasts, false),
             Kind::Power => site.cut_power(lasts),
+            Kind::Blackout => scene.sites.iter().for_each(|site| site.cut_power(lasts)),
             Kind::NewDisk => site.replace_disk(lasts),
             Kind::PowerAtChange => site.at_change(self.aim, lasts, true),
             Kind::Stop => site.stop(lasts),
@@ -275,6 +281,7 @@ impl fmt::Display for Told<'_> {
             Kind::Pause => write!(f, "node {at} stands still for {lasts:?}"),
             Kind::Power => write!(f, "node {at} loses its power, for {lasts:?}"),
             Kind::PowerAtChange => write!(f, "node {at} will lose its power {}, for {lasts:?}", aim()),
+            Kind::Blackout => write!(f, "all nodes lose their power, for {lasts:?}"),
             Kind::NewDisk => write!(f, "node {at} loses its disk and gets an empty one, {lasts:?} later"),
             Kind::Isolate => write!(f, "node {at} is cut off from everybody for {lasts:?}"),
             Kind::Alone => write!(f, "node {at} reaches clients and no other node for {lasts:?}"),

@@ -6,7 +6,7 @@ use super::line::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::scene::Scene;
 use super::site::{self, Site};
-use super::{HEALS_WITHIN, REPLICAS};
+use super::{HEALS_WITHIN, REPLICAS, queue};
 use crate::oracle::{Health, Memory, PartKey, Promise, Whole};
 use crate::payload::Reading;
 use flumen_io::Host;
@@ -154,7 +154,7 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
 }
 
 /// The topics that a node knows, by name; or what is wrong with them.
-async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<String, TopicId>, String> {
+pub(super) async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<String, TopicId>, String> {
     let mut guide = Guide::new(scene, "lister", scene.key(0));
     guide.turn_to(node);
     let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
@@ -164,7 +164,8 @@ async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<String, Topic
         told.topics.into_iter().filter_map(|topic| Some((topic.name?.to_string(), TopicId(topic.topic_id))));
     let known: BTreeMap<String, TopicId> = named.collect();
     let wanted: Vec<String> = scene.book.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
-    match known.len() == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {
+    let count = known.keys().filter(|name| !queue::TOPICS.contains(&name.as_str())).count();
+    match count == wanted.len() && wanted.iter().all(|name| known.contains_key(name)) {
         true => Ok(known),
         false => Err(format!("knows the topics {:?}, and there are {wanted:?}", known.keys())),
     }

@@ -70,6 +70,20 @@ pub enum Promise {
     DeletedByOrder,
     /// When faults end, journals have free files again in time.
     JournalsFree,
+    /// Each acked record of a queue ends accepted, or as a dead letter.
+    NoneIsLost,
+    /// A record whose accept or rejection was answered is never delivered again.
+    SettledStays,
+    /// No more deliveries are counted than workers got or lost, so no record is given up early.
+    FewDuplicates,
+    /// Under one leader a record has one worker at a time.
+    OneWorker,
+    /// Deliveries are counted, and end at the queue's limit.
+    EveryRecordEnds,
+    /// When all is settled, no disk has anything of the queue.
+    EmptyIsEmpty,
+    /// First deliveries rise by offset.
+    FirstInOrder,
     /// A bug shows as a panic of the simulated process.
     NoPanic,
     /// What was read from the seed alone.

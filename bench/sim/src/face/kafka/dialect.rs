@@ -14,7 +14,7 @@ pub enum Dialect {
 }
 
 /// The APIs that are asked, with the versions of librdkafka and of the Java client.
-const VERSIONS: [(Api, i16, i16); 16] = [
+const VERSIONS: [(Api, i16, i16); 18] = [
     (Api::Produce, 7, 13),
     (Api::Fetch, 11, 18),
     (Api::ListOffsets, 7, 10),
@@ -31,6 +31,9 @@ const VERSIONS: [(Api, i16, i16); 16] = [
     (Api::DeleteTopics, 1, 6),
     (Api::DeleteRecords, 1, 2),
     (Api::IncrementalAlterConfigs, 1, 1),
+    // As both spoke them first.
+    (Api::ShareFetch, 1, 1),
+    (Api::ShareAcknowledge, 1, 1),
 ];
 
 impl Dialect {

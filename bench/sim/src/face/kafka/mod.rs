@@ -63,6 +63,11 @@ impl KafkaAsker {
         }
     }
 
+    /// Ends its connection; the next question has a new one.
+    pub fn hang_up(&mut self) {
+        self.link = None;
+    }
+
     /// Asks once. Without an answer the node may have done it or not.
     pub async fn ask<A: Decodable>(
         &mut self,

@@ -1,0 +1,212 @@
+//! What became of each record of a queue's partition, as its workers saw it. Answers take time and get lost: a promise counts as
+//! broken only where no order of events in the node explains what was seen.
+
+use crate::oracle::{Promise, Violation};
+use flumen_io::Mono;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A record as a worker got it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cluster) struct Delivery {
+    pub(in crate::cluster) worker: u32,
+    pub(in crate::cluster) offset: u64,
+    /// Its deliveries as they were told, this one counted.
+    pub(in crate::cluster) count: u8,
+    /// The leader's term, when it is known to have been one from question to answer.
+    pub(in crate::cluster) term: Option<i32>,
+    pub(in crate::cluster) asked_at: Mono,
+}
+
+/// What a worker says, by Kafka's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Word {
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+    Renew = 4,
+}
+
+#[derive(Debug, Default)]
+struct Record {
+    /// Deliveries that came.
+    seen: u64,
+    /// Who has it, and until when at least.
+    held: Option<(Delivery, Mono)>,
+    /// Somebody has said so, and was not refused.
+    may_be_accepted: bool,
+    may_be_rejected: bool,
+    settled_at: Option<Mono>,
+    /// So many deliveries are counted for good, since then.
+    counted: (u8, Mono),
+}
+
+/// See the head of this file.
+#[derive(Debug)]
+pub(in crate::cluster) struct Loans {
+    deliveries_max: u8,
+    lock: Duration,
+    acked: BTreeSet<u64>,
+    records: BTreeMap<u64, Record>,
+    /// Fetches without an answer: each may have been a delivery.
+    unanswered: u64,
+    /// The last first delivery, by worker and term.
+    firsts: BTreeMap<(u32, i32), u64>,
+}
+
+fn broken(promise: Promise, what: String) -> Result<(), Violation> {
+    Err(Violation { promise, what })
+}
+
+impl Loans {
+    pub(in crate::cluster) fn new(deliveries_max: u8, lock: Duration) -> Loans {
+        let (acked, records, unanswered, firsts) = Default::default();
+        Loans { deliveries_max, lock, acked, records, unanswered, firsts }
+    }
+
+    pub(in crate::cluster) fn acked(&mut self, offsets: impl Iterator<Item = u64>) {
+        self.acked.extend(offsets);
+    }
+
+    pub(in crate::cluster) fn unanswered(&mut self) {
+        self.unanswered += 1;
+    }
+
+    pub(in crate::cluster) fn delivered(&mut self, new: Delivery, now: Mono) -> Result<(), Violation> {
+        let Delivery { worker, offset, count, term, asked_at } = new;
+        let (record, until) = (self.records.entry(offset).or_default(), asked_at.plus(self.lock));
+        record.seen += 1;
+        if record.settled_at.is_some_and(|at| at < asked_at) {
+            return broken(
+                Promise::SettledStays,
+                format!("{offset} was settled, and worker {worker} gets it"),
+            );
+        }
+        if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < asked_at) {
+            let (counted, most) = (record.counted.0, self.deliveries_max);
+            return broken(
+                Promise::EveryRecordEnds,
+                format!("{offset} comes as delivery {count} of {most}, after {counted}"),
+            );
+        }
+        let Some(term) = term.filter(|_| now < until) else { return Ok(()) };
+        if let Some((old, _)) = record.held.filter(|(old, until)| old.term == Some(term) && now < *until) {
+            return broken(
+                Promise::OneWorker,
+                format!("workers {} and {worker} have {offset} in term {term}", old.worker),
+            );
+        }
+        record.held = Some((new, until));
+        match (count == 1).then(|| self.firsts.insert((worker, term), offset)).flatten() {
+            Some(before) if before > offset => {
+                broken(Promise::FirstInOrder, format!("{offset} comes first behind {before}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A worker is about to speak of a record, or its connection to end: from now on others may have it.
+    pub(in crate::cluster) fn let_go(&mut self, of: &Delivery) {
+        self.records.entry(of.offset).or_default().held.take_if(|(held, _)| held.worker == of.worker);
+    }
+
+    /// A worker has said something, and was not told that the record is not its own.
+    pub(in crate::cluster) fn said(&mut self, of: &Delivery, word: Word) {
+        let record = self.records.entry(of.offset).or_default();
+        record.may_be_accepted |= word == Word::Accept;
+        record.may_be_rejected |= word == Word::Reject;
+    }
+
+    /// What it said at `said_at` is done.
+    pub(in crate::cluster) fn granted(&mut self, of: &Delivery, word: Word, said_at: Mono, now: Mono) {
+        let record = self.records.entry(of.offset).or_default();
+        match word {
+            Word::Accept | Word::Reject => _ = record.settled_at.get_or_insert(now),
+            Word::Release => record.counted = record.counted.max((of.count, now)),
+            Word::Renew => {
+                let own = record.held.as_mut().filter(|(held, _)| held.worker == of.worker);
+                own.into_iter().for_each(|(_, until)| *until = said_at.plus(self.lock));
+            }
+        }
+    }
+
+    /// The leader that lent a record has settled something since: that it was lent is durable with that.
+    pub(in crate::cluster) fn marked(&mut self, of: &Delivery, now: Mono) {
+        let record = self.records.entry(of.offset).or_default();
+        record.counted = record.counted.max((1, now));
+    }
+
+    /// The queue is empty, no worker waits for an answer, and these offsets have dead letters.
+    pub(in crate::cluster) fn emptied(&self, letters: &BTreeSet<u64>) -> Result<(), Violation> {
+        let unseen = Record::default();
+        for offset in self.acked.union(letters) {
+            let record = self.records.get(offset).unwrap_or(&unseen);
+            if !letters.contains(offset) && !record.may_be_accepted {
+                return broken(
+                    Promise::NoneIsLost,
+                    format!("{offset} is gone, not accepted and without a dead letter"),
+                );
+            }
+            let is_used_up = letters.contains(offset) && !record.may_be_rejected;
+            let counted = if is_used_up { self.deliveries_max } else { record.counted.0 };
+            if u64::from(counted) > record.seen + self.unanswered {
+                let (seen, lost) = (record.seen, self.unanswered);
+                let what = format!(
+                    "{offset} has used {counted} deliveries: {seen} came, and {lost} answers were lost"
+                );
+                return broken(Promise::FewDuplicates, what);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: Delivery = Delivery { worker: 1, offset: 7, count: 1, term: Some(2), asked_at: Mono(10) };
+    const SECOND: Delivery = Delivery { worker: 2, count: 2, asked_at: Mono(30), ..FIRST };
+
+    fn after(word: Word) -> Loans {
+        let mut loans = Loans::new(3, Duration::from_nanos(100));
+        loans.acked(7..8);
+        loans.delivered(FIRST, Mono(11)).unwrap();
+        if word != Word::Renew {
+            loans.let_go(&FIRST);
+        }
+        loans.said(&FIRST, word);
+        loans.granted(&FIRST, word, Mono(19), Mono(20));
+        loans
+    }
+
+    #[test]
+    fn a_second_delivery_breaks_a_promise_unless_something_explains_it() {
+        for (word, second, now, promise) in [
+            (Word::Accept, SECOND, 31, Some(Promise::SettledStays)),
+            (Word::Release, SECOND, 31, None),
+            (Word::Release, Delivery { count: 1, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
+            (Word::Release, Delivery { count: 4, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
+            (Word::Release, Delivery { offset: 6, ..FIRST }, 31, Some(Promise::FirstInOrder)),
+            (Word::Renew, SECOND, 115, Some(Promise::OneWorker)),
+            (Word::Renew, SECOND, 120, None),
+            (Word::Renew, Delivery { term: Some(3), ..SECOND }, 31, None),
+        ] {
+            let found = after(word).delivered(second, Mono(now)).err();
+            assert_eq!(found.map(|found| found.promise), promise, "{word:?}, then {second:?} at {now}");
+        }
+    }
+
+    #[test]
+    fn what_is_gone_was_accepted_or_has_earned_its_dead_letter() {
+        for (word, letter, promise) in [
+            (Word::Accept, None, None),
+            (Word::Reject, Some(7), None),
+            (Word::Reject, None, Some(Promise::NoneIsLost)),
+            (Word::Release, Some(7), Some(Promise::FewDuplicates)),
+        ] {
+            let found = after(word).emptied(&letter.into_iter().collect()).err();
+            assert_eq!(found.map(|found| found.promise), promise, "{word:?}");
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! A member of the queue's share group: takes records, and accepts, releases, rejects or renews them, falls silent or dies.
+
+use super::{LOCK, QUEUE, Queue, guide};
+use crate::chance::Chance;
+use crate::cluster::guide::Guide;
+use crate::cluster::judges::{Delivery, Word};
+use crate::oracle::Promise;
+use flumen_io::{Host, Mono};
+use flumen_kafka::messages::share_acknowledge_request::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+};
+use flumen_kafka::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use flumen_kafka::messages::{
+    GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
+use flumen_kafka::{Api, StrBytes, codes};
+use flumen_model::Code;
+use flumen_model::batch::Batches;
+use std::rc::Rc;
+use std::time::Duration;
+
+const WAIT_MS: i32 = 200;
+
+/// See the head of this file.
+pub(super) struct Worker {
+    queue: Rc<Queue>,
+    number: u32,
+    guide: Guide,
+    chance: Chance,
+    /// Of its next request; 0 without a session.
+    epoch: i32,
+    /// Each has a member id of its own.
+    sessions: u32,
+    /// In which the node led when the session began.
+    term: Option<i32>,
+    held: Vec<Delivery>,
+}
+
+impl Worker {
+    pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
+        let scene = &queue.scene;
+        let (guide, chance) = (guide(scene, QUEUE), Chance::of(scene.plan.seed, 0x7100 + u64::from(number)));
+        let guide = guide.with_patience(scene.plan.patience(number).max(LOCK));
+        Worker {
+            queue: queue.clone(),
+            number,
+            guide,
+            chance,
+            epoch: 0,
+            sessions: 0,
+            term: None,
+            held: Vec::new(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let scene = self.queue.scene.clone();
+        while !scene.is_over() {
+            if self.held.is_empty() {
+                let records_max = self.chance.skewed(1, 12);
+                self.take(records_max as i32).await;
+                continue;
+            }
+            scene.host.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
+            let some = self.chance.between(1, self.held.len() as u64) as usize;
+            match self.chance.below(60) {
+                0..2 => self.hang_up(),
+                2 => scene.host.sleep(LOCK * 3 / 2).await,
+                3 => {
+                    scene.host.sleep(LOCK * 3 / 4).await;
+                    self.say(self.held.len(), Word::Renew).await;
+                    scene.host.sleep(LOCK * 3 / 4).await;
+                }
+                4..10 => self.say(some, Word::Reject).await,
+                10..30 => self.say(some, Word::Release).await,
+                _ => self.say(some, Word::Accept).await,
+            }
+        }
+        self.hang_up();
+        self.queue.busy.update(|busy| busy - 1);
+    }
+
+    /// Does all that there is to do now.
+    pub(super) async fn accept_all(&mut self) {
+        self.take(100).await;
+        while !self.held.is_empty() && !self.queue.scene.book.is_broken() {
+            self.say(self.held.len(), Word::Accept).await;
+            self.take(100).await;
+        }
+    }
+
+    /// Takes records and dies; whether one of them comes to its successor, from the same leader and long before its time is over.
+    pub(super) async fn hands_on(&mut self) -> bool {
+        self.take(1).await;
+        let Some(had) = self.held.first().copied() else { return false };
+        self.hang_up();
+        self.queue.scene.host.sleep(LOCK / 10).await;
+        self.take(1).await;
+        let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
+        let is_early = self.now() < had.asked_at.plus(LOCK);
+        self.say(self.held.len(), Word::Accept).await;
+        is_back && is_early
+    }
+
+    fn now(&self) -> Mono {
+        self.queue.scene.host.now()
+    }
+
+    fn hang_up(&mut self) {
+        self.held.drain(..).for_each(|one| self.queue.loans.borrow_mut().let_go(&one));
+        self.guide.hang_up();
+        (self.epoch, self.sessions) = (0, self.sessions + 1);
+    }
+
+    async fn look_elsewhere(&mut self) {
+        self.hang_up();
+        self.guide.look_elsewhere().await;
+    }
+
+    /// The term in which the node says that it leads.
+    async fn term_now(&mut self) -> Option<i32> {
+        self.guide.told().await.filter(|(node, _)| *node == self.guide.node()).map(|(_, term)| term)
+    }
+
+    /// Group, member and epoch of the next request.
+    fn next_in_session(&mut self) -> (Option<GroupId>, Option<StrBytes>, i32) {
+        self.epoch += 1;
+        let member = format!("worker-{}-{}", self.number, self.sessions);
+        (Some(GroupId(StrBytes::from_static_str(QUEUE))), Some(member.into()), self.epoch - 1)
+    }
+
+    async fn take(&mut self, records_max: i32) {
+        if self.epoch == 0 {
+            self.term = self.term_now().await;
+        }
+        let (queue, asked_at) = (self.queue.clone(), self.now());
+        let topic =
+            FetchTopic::default().with_topic_id(queue.id.0).with_partitions(vec![FetchPartition::default()]);
+        let mut request =
+            ShareFetchRequest::default().with_max_wait_ms(WAIT_MS).with_max_records(records_max);
+        (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
+        let answer: Option<ShareFetchResponse> =
+            self.guide.ask(Api::ShareFetch, &request.with_topics(vec![topic])).await;
+        let part = answer.and_then(|mut answer| answer.responses.pop()?.partitions.pop());
+        if part.is_none() {
+            queue.loans.borrow_mut().unanswered();
+        }
+        let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
+            return self.look_elsewhere().await;
+        };
+        if part.acquired_records.is_empty() {
+            return;
+        }
+        queue.scene.lender.set(self.guide.node());
+        let (term, batches) =
+            (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
+        for run in part.acquired_records {
+            for offset in run.first_offset as u64..=run.last_offset as u64 {
+                let delivery =
+                    Delivery { worker: self.number, offset, count: run.delivery_count as u8, term, asked_at };
+                queue.scene.whisper(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
+                queue.judge(queue.loans.borrow_mut().delivered(delivery, self.now()));
+                self.held.push(delivery);
+                // Kafka's clients would call it a gap, and have it deleted.
+                if !Batches::new(&batches)
+                    .any(|batch| (batch.base_offset().0..batch.next_offset().0).contains(&offset))
+                {
+                    queue
+                        .scene
+                        .report(Promise::NoneIsLost, format!("{QUEUE}: {offset} is lent without its record"));
+                }
+            }
+        }
+        if term.is_none() {
+            self.hang_up();
+        }
+    }
+
+    /// Says the same of its first records.
+    async fn say(&mut self, count: usize, word: Word) {
+        let (queue, said_at, spoken) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
+        if word != Word::Renew {
+            self.held.drain(..count).for_each(|one| queue.loans.borrow_mut().let_go(&one));
+        }
+        let said = spoken.iter().map(|one| {
+            let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![word as i8]);
+            batch.with_first_offset(one.offset as i64).with_last_offset(one.offset as i64)
+        });
+        let part = AcknowledgePartition::default().with_acknowledgement_batches(said.collect());
+        let topic = AcknowledgeTopic::default().with_topic_id(queue.id.0).with_partitions(vec![part]);
+        let mut request = ShareAcknowledgeRequest::default().with_topics(vec![topic]);
+        (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
+        let answer: Option<ShareAcknowledgeResponse> = self.guide.ask(Api::ShareAcknowledge, &request).await;
+        let code = answer.and_then(|mut answer| Some(answer.responses.pop()?.partitions.pop()?.error_code));
+        queue.scene.whisper(|| format!("{word:?} of {spoken:?}: {code:?}"));
+        queue.scene.count(&format!("queue: {word:?}: {code:?}"), count as u64);
+        if code == Some(Code::NotLent.kafka()) {
+            return;
+        }
+        spoken.iter().for_each(|one| queue.loans.borrow_mut().said(one, word));
+        if code != Some(codes::NONE) {
+            return self.look_elsewhere().await;
+        }
+        spoken.iter().for_each(|one| queue.loans.borrow_mut().granted(one, word, said_at, self.now()));
+        if word != Word::Renew && !self.held.is_empty() {
+            match self.term_now().await == self.term {
+                true => self.held.iter().for_each(|one| queue.loans.borrow_mut().marked(one, self.now())),
+                false => self.hang_up(),
+            }
+        }
+    }
+}
