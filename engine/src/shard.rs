@@ -93,6 +93,8 @@ pub struct Shard<H: Host> {
     /// The groups that need time, and that there are more.
     timed: RefCell<Vec<Timed>>,
     timed_more: Notify,
+    /// The last tick, while there are any.
+    awake_at: Cell<Option<u64>>,
     /// Those of them in which nothing happens.
     resting: RefCell<BTreeMap<GroupId, Timed>>,
     /// Which shards of other nodes are there.

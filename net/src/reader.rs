@@ -37,6 +37,7 @@ impl<H: Host> Connection<H> {
         // Bytes of the last whole frame: the next one may have that much room at once.
         let mut whole = 0;
         loop {
+            self.shard.notice_pause();
             let missing = self.take_frames(received, &sink, &mut whole).await?;
             self.shard.flush();
             reserve(received, missing, whole);

@@ -18,8 +18,10 @@ impl<H: Host> Shard<H> {
         let Some(control) = self.control() else { return };
         let mut heard = BTreeMap::new();
         while !self.closing.get() {
+            let before = self.host.now();
             self.host.sleep(LOOK_EVERY).await;
-            if !control.metadata.is_serving() {
+            let has_stood_still = self.host.now().since(before) > MISSING_MOST / 2;
+            if has_stood_still || !control.metadata.is_serving() {
                 heard.clear();
                 continue;
             }

@@ -184,6 +184,7 @@ impl<H: Host> Shard<H> {
             copies: Copies::default(),
             news: News::default(),
             timed: RefCell::default(),
+            awake_at: Cell::new(None),
             timed_more: Notify::new(),
             resting: RefCell::default(),
             watch: Watch::default(),

@@ -22,6 +22,8 @@ const CALM_TICKS: u64 = 5;
 /// So long it says that it rests before it is put aside: a heartbeat may be lost.
 const ASIDE_AFTER_TICKS: u64 = CALM_AFTER_TICKS + 35;
 
+/// So long without a tick, the process has stood still.
+const PAUSE_TICKS: u64 = 30;
 /// A new group's first replica asks for votes again after so many ticks: the others may still be making theirs. Then after
 /// twice as many, and so on: votes that are under way when it asks anew are void.
 const ASK_AGAIN_TICKS: u64 = 5;
@@ -120,6 +122,7 @@ impl<H: Host> Shard<H> {
     pub(super) async fn run_clock(self: &Rc<Self>) {
         while !self.closing.get() {
             if self.timed.borrow().is_empty() && self.resting.borrow().is_empty() {
+                self.awake_at.set(None);
                 self.timed_more.notified().await;
                 continue;
             }
@@ -133,9 +136,27 @@ impl<H: Host> Shard<H> {
         }
     }
 
+    /// Looks whether the process has stood still. For whoever has just got a client's request, which may come before the next tick:
+    /// a leader must not answer it on the strength of what its followers said long ago.
+    pub fn notice_pause(&self) {
+        let missed = self.awake_at.get().map_or(0, |at| self.now_ticks() - at);
+        if missed < PAUSE_TICKS {
+            return;
+        }
+        self.awake_at.set(Some(self.now_ticks()));
+        self.rouse_all();
+        for timed in self.timed.borrow().iter() {
+            self.with_group(timed.group, |replica| {
+                replica.driver().borrow_mut().as_mut().map(|driver| driver.miss_ticks(missed))
+            });
+        }
+    }
+
     fn tick(&self) {
+        self.notice_pause();
         self.look_at_disk();
         let now_ticks = self.now_ticks();
+        self.awake_at.set(Some(now_ticks));
         if self.is_disk_another() | self.watch.is_disturbed(now_ticks) {
             self.rouse_all();
         }

@@ -62,6 +62,7 @@ impl<H: Host> Desk<H> {
     pub(crate) async fn run(self: Rc<Self>) {
         let mut gaps = Gaps::default();
         while let Some(first) = self.appends.pop().await {
+            self.shard.notice_pause();
             let (mut next, mut bytes) = (Some(first), 0);
             while let Some(append) = next {
                 bytes += append.bytes();
@@ -85,6 +86,7 @@ impl<H: Host> Desk<H> {
 
     /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).
     fn partition(&self, group: GroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<H>>> {
+        self.shard.notice_pause();
         let partition = self.shard.partition(group)?;
         let ours = partition.leader_epoch().0;
         match leader_epoch {

@@ -5,6 +5,9 @@ use super::Driver;
 use crate::ids::{Index, ReplicaId};
 use crate::message::Message;
 
+/// What has come while a process stood still is read within so many ticks.
+const STALE_TICKS: u64 = 6;
+
 /// Whether a replica wants to lead its group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Candidacy {
@@ -17,11 +20,12 @@ pub enum Candidacy {
     Never,
 }
 
-/// When members last answered, in ticks that this driver was given: a caller that stood still has heard nobody, and knows
-/// nothing about them.
+/// When members last answered, in ticks that this driver was given or has missed.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     ticks: u64,
+    /// Until then answers may have lain unread for long, and say nothing of now.
+    stale_until: u64,
     /// Who, when, and whether it takes no leadership over, if it has said so or not.
     last: Vec<(ReplicaId, u64, Option<bool>)>,
     /// How far the log was committed one to two patiences ago, and less than one ago.
@@ -41,7 +45,7 @@ impl Answers {
 
     /// A message came in.
     pub(super) fn note(&mut self, message: &Message) {
-        if !message.is_answer() {
+        if !message.is_answer() || self.ticks < self.stale_until {
             return;
         }
         let abstains = message.abstains();
@@ -67,6 +71,14 @@ impl Answers {
 }
 
 impl Driver {
+    /// The caller has stood still for so many ticks. That starts no election; but what members said before is so much older, and
+    /// they may have another leader by now.
+    pub fn miss_ticks(&mut self, ticks: u64) {
+        self.answers.ticks += ticks;
+        self.answers.stale_until = self.answers.ticks + STALE_TICKS;
+        self.answers.tick(self.config.election_ticks, self.commit());
+    }
+
     /// The members that have answered within an election timeout, learners and itself included, sorted. Nobody, unless it
     /// leads.
     pub fn answering(&self) -> impl Iterator<Item = ReplicaId> {

@@ -89,3 +89,16 @@ fn who_has_an_entry_is_told_by_what_is_durable_there() {
     assert_eq!(holding(&mut ring, index), ids([1, 2]));
     assert_eq!(ring.driver(2).holding(before).count(), 0, "only a leader knows");
 }
+
+#[test]
+fn a_leader_that_stood_still_counts_nobody_until_there_are_new_answers() {
+    let mut ring = Ring::new(3);
+    ring.elect_this(1);
+    ring.write();
+    ring.driver(1).miss_ticks(100);
+    assert_eq!(answering(&mut ring, 1), ids([1]));
+    ring.write();
+    assert_eq!(answering(&mut ring, 1), ids([1]), "what comes at once may be as old");
+    ring.run(10);
+    assert_eq!(answering(&mut ring, 1), ids([1, 2, 3]));
+}
