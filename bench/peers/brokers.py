@@ -8,6 +8,10 @@ import socket
 import subprocess
 import time
 
+KAFKA_VERSION = "4.3.1"
+HERE = os.path.dirname(os.path.realpath(__file__))
+ROOT = os.path.dirname(os.path.dirname(HERE))
+TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")
 PATIENCE_SECONDS = 60
 # 16 bytes in base64, as Kafka wants them.
 CLUSTER = "flumen-peers-00000000A"
@@ -101,12 +105,42 @@ class Flumen(Brokers):
         addresses = []
         for process in self.processes:
             ready = process.stdout.readline()
-            found = re.match(r"ready .*kafka=(\S+) .*host=(\S+)", ready)
+            found = re.match(r"ready native=(\S+) .*kafka=(\S+) .*host=(\S+)", ready)
             if not found:
                 raise SystemExit(f"flumen did not start: {ready}")
-            addresses.append(found[1])
-            self.host = found[2]
+            addresses.append(found[2])
+            self.native, self.host = found[1], found[3]
         self.address = ",".join(addresses)
+
+
+class Nats(Brokers):
+    """One server with JetStream; with `syncs` its file store is synced before each ack."""
+
+    def start(self, binary: str, directory: str, syncs: bool) -> None:
+        [port] = free_ports(1)
+        self.address = f"127.0.0.1:{port}"
+        os.makedirs(directory)
+        with open(f"{directory}/conf", "w") as conf:
+            sync = ", sync_interval: always" if syncs else ""
+            conf.write(f'listen: "{self.address}"\njetstream {{ store_dir: "{directory}"{sync} }}\n')
+        with open(f"{directory}/output", "w") as output:
+            self.processes.append(subprocess.Popen([binary, "--config", conf.name], stdout=output, stderr=output))
+        wait_for(self.processes[0], port, output.name)
+
+
+def kafka_jars() -> str:
+    """The folder with Kafka's broker, which is fetched once."""
+    jars = f"{TARGET}/peers/kafka-{KAFKA_VERSION}"
+    if not os.path.exists(jars):
+        maven = ["mvn", "--quiet", "--file", f"{HERE}/pom.xml", f"-Dkafka={KAFKA_VERSION}"]
+        subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={jars}"], check=True)
+    return jars
+
+
+def built(program: str, *what: str) -> str:
+    """The path of a program of ours, once cargo has built it."""
+    subprocess.run(["cargo", "build", "--release", "--quiet", "--manifest-path", f"{ROOT}/Cargo.toml", *what], check=True)
+    return f"{TARGET}/release/{program}"
 
 
 def wait_for(process, port, output):
@@ -114,7 +148,7 @@ def wait_for(process, port, output):
     until = time.monotonic() + PATIENCE_SECONDS
     while socket.socket().connect_ex(("127.0.0.1", port)):
         if process.poll() is not None or time.monotonic() > until:
-            raise SystemExit(f"Kafka did not start: {open(output).read()[-2000:]}")
+            raise SystemExit(f"a broker did not start: {open(output).read()[-2000:]}")
         time.sleep(0.1)
 
 

@@ -148,6 +148,17 @@ fn a_leader_that_has_votes_and_nothing_else_serves_nothing_old() {
 }
 
 #[test]
+fn a_leader_that_is_back_has_forgotten_the_batches_that_were_cut_off() {
+    holds("back-again");
+}
+
+#[test]
+fn a_queue_keeps_its_promises_while_its_leaders_come_and_go() {
+    holds("queue");
+    assert!(verdict(1, "queue").stats.of("queue: dead letters") > 0);
+}
+
+#[test]
 fn the_same_seed_of_a_cluster_leaves_the_same_trace() {
     let (one, two) = (verdict(5, "everything"), verdict(5, "everything"));
     assert_eq!((one.trace, one.events, one.stats), (two.trace, two.events, two.stats), "{}", one.plan);

@@ -88,7 +88,7 @@ impl<H: Host> Shard<H> {
             Start::Latest => end,
             Start::Ago(ms) => {
                 let time = self.host.wall_ms().saturating_sub_unsigned(ms).max(0);
-                self.offset_for_time(partition, time).await?.offset.unwrap_or(end)
+                Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };
         if !takes {

@@ -49,7 +49,8 @@ impl<H: Host> Shard<H> {
                     out.append(runs);
                     true
                 };
-                self.read_stored(partition, from, bytes_max, &mut collect).await?;
+                // Large, and most reads are from memory.
+                Box::pin(self.read_stored(partition, from, bytes_max, &mut collect)).await?;
             }
         }
         Ok(out)

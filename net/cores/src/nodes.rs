@@ -157,7 +157,8 @@ impl<H: Host> Router<H> {
     ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
         let asked = match self.nodes.get() {
             Some(nodes) => Either::Right(self.ask_until_led(nodes, group, request.into())),
-            None => Either::Left(self.ask(CONTROLLER, request)),
+            // Large and rare: it would be a part of every connection.
+            None => Either::Left(Box::pin(self.ask(CONTROLLER, request))),
         };
         async move {
             match asked {

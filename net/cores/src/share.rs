@@ -198,7 +198,7 @@ impl<H: Host> Router<H> {
                 break;
             }
             for ((node, shard), groups) in by_place {
-                match self.ask_at(node, shard, request(groups.clone())).await {
+                match Box::pin(self.ask_at(node, shard, request(groups.clone()))).await {
                     Ok(given) => answers.extend(groups.into_iter().zip(given)),
                     Err(error) => answers.extend(groups.into_iter().map(|group| (group, Err(error.clone())))),
                 }

@@ -2,7 +2,10 @@
 
 mod common;
 
+use common::small_disk::on_small_disk;
 use common::{Node, said};
+use flumen_client::{Client, NewRecord, ProducerSettings, Settings, WorkerSettings};
+use flumen_model::Code;
 use std::time::Duration;
 
 #[test]
@@ -70,4 +73,40 @@ fn workers_of_the_shell_do_each_record_once_and_what_they_give_up_is_kept_for_a_
     assert_eq!(dead, ["bad", "broken"]);
     let refused = node.run(&["queue", "take", "nothing"]);
     assert!(said(&refused).contains("there is no topic nothing"), "{}", said(&refused));
+}
+
+#[test]
+fn ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up() {
+    const DISK_MIB: u32 = 256;
+    /// Records of a MiB together.
+    const BURST: usize = 16;
+    on_small_disk("ten_times_the_disk_goes_through_a_queue_whose_workers_keep_up", DISK_MIB, |disk| {
+        let node = Node::start_with(&disk.join("data"), 1, &[]);
+        node.ok(&["topic", "create", "jobs", "--queue"]);
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let client = Client::new(&node.addr.to_string(), Settings::default());
+            let producer = client.producer(ProducerSettings::default()).unwrap();
+            let mut worker = client.worker("jobs", WorkerSettings::default()).unwrap();
+            let record = NewRecord::to("jobs").value(vec![7; (1 << 20) / BURST]);
+            let (mut acked, mut done, mut refusals) = (0, 0, 0);
+            while done < u64::from(10 * DISK_MIB) * BURST as u64 {
+                for sent in [(); BURST].map(|()| producer.send(record.clone())) {
+                    // A disk of memory is full in less time than it takes to free a segment.
+                    if let Err(error) = sent.await {
+                        refusals += 1;
+                        assert!(error.code == Code::DiskFull && refusals < 1_000, "after {acked}: {error}");
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    } else {
+                        (acked, refusals) = (acked + 1, 0);
+                    }
+                }
+                while done < acked {
+                    let jobs = worker.next_all().await.unwrap();
+                    assert!(jobs.iter().map(|job| job.offset.0).eq((done..).take(jobs.len())), "from {done}");
+                    done += jobs.len() as u64;
+                    worker.accept_all(jobs).await.unwrap();
+                }
+            }
+        });
+    });
 }

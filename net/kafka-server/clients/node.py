@@ -82,6 +82,7 @@ class Cluster:
         for node in self.nodes:
             node.wait_ready()
         self.kafka = ",".join(node.kafka for node in self.nodes)
+        self.native = ",".join(node.native for node in self.nodes)
 
     def restart_leader(self, topic):
         self.replace(lambda address: told.leader(address, topic)[0])

@@ -252,7 +252,7 @@ AMONG_SEVERAL = [
 
 # These clients are tried on three nodes, too.
 ON_THREE_NODES = ["kafka-python", "confluent-kafka", "confluent-kafka-848", "java", "java-848", "java-3.9", "java-2.8"]
-ON_THREE_NODES += ["aiokafka", "franz-go", "sarama"]
+ON_THREE_NODES += ["aiokafka", "franz-go", "sarama", "share-groups"]
 
 
 def scenarios_of(name):
@@ -288,7 +288,7 @@ def main():
     for name in sys.argv[1:]:
         failed += run(name, "", Node(), scenarios_of(name))
         if name in ON_THREE_NODES:
-            failed += run(name, " on three nodes", Cluster(), [*scenarios_of(name), *AMONG_SEVERAL])
+            failed += run(name, " on three nodes", Cluster(), [*scenarios_of(name), *(AMONG_SEVERAL if name in FACES else [])])
     sys.exit(failed > 0)
 
 

@@ -397,7 +397,7 @@ impl Member {
 
     /// Looks where the group stands in a partition, now and then on a node that may have coordinated it once.
     async fn look(&mut self) {
-        if self.chance.one_in(1, 4) {
+        if !self.scene.plan.is_one_by_one && self.chance.one_in(1, 4) {
             self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
             self.asker.turn_to(site::kafka(self.at));
         }

@@ -43,6 +43,8 @@ pub(super) struct Operator {
     chance: Chance,
     /// The life of each name that is there now.
     topics: [Option<TopicKey>; NAMES.len()],
+    /// Names of which an order may still be on its way, and be carried out late: they stay as they are.
+    in_doubt: [bool; NAMES.len()],
     progress: Rc<Progress>,
 }
 
@@ -55,6 +57,7 @@ impl Operator {
             asker: KafkaAsker::at(&scene.host, "operator", Dialect::Java, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
+            in_doubt: [false; NAMES.len()],
             progress: progress.clone(),
         };
         (operator, progress)
@@ -68,13 +71,17 @@ impl Operator {
                 true => [2, 5, 5][self.chance.below(3) as usize],
                 false => self.chance.below(8),
             };
-            match (deed, self.topics[which]) {
+            let (before, began) = (self.topics[which], self.scene.host.now());
+            match (deed, before) {
                 (0..=1, _) => self.delete_records().await,
+                (_, None) | (2..=3, _) if self.in_doubt[which] => self.delete_records().await,
                 (_, None) => self.create(which).await,
                 (2..=3, Some(key)) => self.delete(which, key).await,
                 (4, Some(_)) => self.alter(which).await,
                 (_, Some(key)) => self.fill(key).await,
             }
+            let was_held_up = self.scene.host.now().since(began) >= ANSWERS_WITHIN;
+            self.in_doubt[which] |= was_held_up && self.topics[which] != before;
             let wait = self.chance.skewed(10, 400);
             self.scene.host.sleep(Duration::from_millis(wait)).await;
         }

@@ -75,6 +75,11 @@ impl WorkerEngine {
         next
     }
 
+    /// The records that are here, up to the next error. No more are asked for by that.
+    pub(crate) fn others(&mut self) -> Vec<Taken> {
+        std::iter::from_fn(|| self.taken.pop_front_if(|next| next.is_ok())?.ok()).collect()
+    }
+
     /// Whether there is something for [`WorkerEngine::next`].
     pub(crate) fn has_taken(&self) -> bool {
         !self.taken.is_empty()

@@ -108,10 +108,20 @@ impl Worker {
 
     /// The next record. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Job> {
-        let Taken { group, record, deliveries } = poll_fn(|context| self.poll_next(context)).await?;
+        poll_fn(|context| self.poll_next(context)).await.map(|taken| self.hold(taken))
+    }
+
+    /// The next record, and all that have come with it. Dropping the future loses nothing.
+    pub async fn next_all(&mut self) -> Result<Vec<Job>> {
+        let first = self.next().await?;
+        let others = self.owner.0.lock().engine.others();
+        Ok([first].into_iter().chain(others.into_iter().map(|taken| self.hold(taken))).collect())
+    }
+
+    fn hold(&self, Taken { group, record, deliveries }: Taken) -> Job {
         let held = Arc::new(());
         self.lock().insert((group, record.offset), Arc::downgrade(&held));
-        Ok(Job { record, deliveries, group, _held: held })
+        Job { record, deliveries, group, _held: held }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<(GroupId, Offset), Weak<()>>> {
@@ -137,7 +147,15 @@ impl Worker {
     /// # Errors
     /// `NotLent` when it took too long, and somebody else has it by now.
     pub async fn accept(&self, job: Job) -> Result<()> {
-        self.settle(&job, Verdict::Accept).await
+        self.settle(&[job], Verdict::Accept).await
+    }
+
+    /// As [`Worker::accept`] for many records, in the time of one for each partition.
+    ///
+    /// # Errors
+    /// As there. Then none is accepted of those that lie in the same partition, and they come again.
+    pub async fn accept_all(&self, jobs: Vec<Job>) -> Result<()> {
+        self.settle(&jobs, Verdict::Accept).await
     }
 
     /// Somebody shall try again: after this time, or when the queue says.
@@ -146,7 +164,7 @@ impl Worker {
     /// As [`Worker::accept`].
     pub async fn release(&self, job: Job, after: Option<Duration>) -> Result<()> {
         let after = after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1));
-        self.settle(&job, Verdict::Release(after)).await
+        self.settle(&[job], Verdict::Release(after)).await
     }
 
     /// The record can never be done: it goes to the dead letters, the topic `dlq.` and the queue's name.
@@ -154,7 +172,7 @@ impl Worker {
     /// # Errors
     /// As [`Worker::accept`].
     pub async fn reject(&self, job: Job) -> Result<()> {
-        self.settle(&job, Verdict::Reject).await
+        self.settle(&[job], Verdict::Reject).await
     }
 
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
@@ -166,12 +184,15 @@ impl Worker {
         }
     }
 
-    async fn settle(&self, job: &Job, verdict: Verdict) -> Result<()> {
-        let (first, end) = (job.record.offset, job.record.offset.plus(1));
-        let said = vec![Settlement { first, end, verdict }];
-        let settled = self.settles.ask(admin::settle(&self.queue, job.group, self.number, said)).await;
-        self.lock().remove(&(job.group, first));
-        settled.map(drop)
+    async fn settle(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
+        let (places, mut settled) = (jobs.iter().map(|job| (job.group, job.record.offset)), Ok(()));
+        for (group, said) in neighbours(places.collect(), verdict) {
+            let answer = self.settles.ask(admin::settle(&self.queue, group, self.number, said)).await;
+            settled = settled.and(answer.map(drop));
+        }
+        let mut held = self.lock();
+        jobs.iter().for_each(|job| drop(held.remove(&(job.group, job.record.offset))));
+        settled
     }
 }
 
@@ -212,7 +233,6 @@ impl Keeper {
                 held.retain(|_, job| job.strong_count() > 0);
                 all.extend(held.keys().copied());
             }
-            all.sort_unstable();
             for (group, said) in neighbours(all, Verdict::Renew) {
                 if self.say(group, said.clone()).await.is_err() {
                     // One that is not the worker's any more must not take the others along.
@@ -229,8 +249,10 @@ impl Keeper {
     }
 }
 
-/// The same said of records in order, in as few words as it takes.
-fn neighbours(records: Vec<(GroupId, Offset)>, verdict: Verdict) -> BTreeMap<GroupId, Vec<Settlement>> {
+/// The same said of records, in as few words as it takes.
+fn neighbours(mut records: Vec<(GroupId, Offset)>, verdict: Verdict) -> BTreeMap<GroupId, Vec<Settlement>> {
+    records.sort_unstable();
+    records.dedup();
     let mut by_group: BTreeMap<GroupId, Vec<Settlement>> = BTreeMap::new();
     for (group, first) in records {
         let said = by_group.entry(group).or_default();

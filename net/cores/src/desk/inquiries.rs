@@ -145,7 +145,7 @@ impl<H: Host> Desk<H> {
         self.allow_share_groups(&ask).await?;
         match ask {
             groups::Ask::DeleteGroups(ask) => {
-                let deleted = each(ask.groups, async |group| self.delete_group(group).await).await;
+                let deleted = each(ask.groups, async |group| Box::pin(self.delete_group(group)).await).await;
                 deleted.map(groups::Answer::DeleteGroups)
             }
             ask => self.shard.answer(ask).await,

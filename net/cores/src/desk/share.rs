@@ -95,7 +95,7 @@ impl<H: Host> Desk<H> {
             return Ok(());
         }
         if !view.is_cluster() {
-            return self.shard.take_on_everywhere(Feature::ShareGroups).await;
+            return Box::pin(self.shard.take_on_everywhere(Feature::ShareGroups)).await;
         }
         let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
         self.router.upgrade().ok_or_else(closing)?.ask_controller(finalize).await

@@ -71,6 +71,26 @@ def lines_go_through_the_consoles_and_groups_are_reset(client, node):
     assert "readers" not in tool(node, *groups, "--list").split()
 
 
+def a_share_group_is_set_up_read_reset_and_deleted(client, node):
+    configs = ["kafka.admin.ConfigCommand", "--entity-type", "groups", "--entity-name", "crew"]
+    tool(node, *configs, "--alter", "--add-config", "share.auto.offset.reset=earliest")
+    assert "share.auto.offset.reset=earliest" in tool(node, *configs, "--describe")
+    take = [f"{TOOLS}.consumer.ConsoleShareConsumer", "--topic", "lines", "--group", "crew", "--max-messages", "100"]
+    assert len(tool(node, *take).splitlines()) == 100
+    groups = f"{TOOLS}.consumer.group.ShareGroupCommand"
+    crew = [groups, "--group", "crew"]
+    assert tool(node, groups, "--list").split() == ["crew"]
+    assert "Empty" in tool(node, *crew, "--describe", "--state")
+    # Group, topic, partition, start offset, lag.
+    assert ["crew", "lines", "0", "100", "0"] in fields(tool(node, *crew, "--describe"))
+    tool(node, *crew, "--reset-offsets", "--topic", "lines", "--to-earliest", "--execute")
+    assert ["crew", "lines", "0", "0", "100"] in fields(tool(node, *crew, "--describe"))
+    tool(node, *crew, "--delete-offsets", "--topic", "lines")
+    assert "lines" not in tool(node, *crew, "--describe")
+    tool(node, *crew, "--delete")
+    assert tool(node, groups, "--list").split() == []
+
+
 def fields(table):
     return [line.split()[:6] for line in table.splitlines()]
 
@@ -101,6 +121,7 @@ SCENARIOS = [
     a_topic_is_made_described_widened_and_deleted,
     a_configuration_is_altered_and_shown,
     lines_go_through_the_consoles_and_groups_are_reset,
+    a_share_group_is_set_up_read_reset_and_deleted,
     records_are_deleted_up_to_an_offset,
     the_log_directory_is_described,
     the_performance_tests_run,

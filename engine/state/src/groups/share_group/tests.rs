@@ -1,1 +1,110 @@
-//! Members and settings.
+//! What members are told, what settings may be, and how a group is stored.
+
+use super::*;
+use crate::groups::{Heard, Settings};
+use crate::metadata::{Command, CreateTopic, Init, Metadata, MetadataView, ReplicationFactor};
+use crate::shares::Start;
+use flumen_model::Mono;
+use flumen_model::limits::Limits;
+use flumen_model::topic::{TopicName, TopicSettings};
+use uuid::Uuid;
+
+fn jobs(partitions: u32) -> MetadataView {
+    let create = CreateTopic {
+        name: TopicName::new("jobs").unwrap(),
+        id_bits: 1,
+        time: UnixMillis(7),
+        partitions,
+        partitions_per_shard_max: 100,
+        settings: TopicSettings::default(),
+        replication: ReplicationFactor::Cluster,
+    };
+    let init = Init::fresh(Uuid::from_u128(1), Uuid::from_u128(2), 1, 0, UnixMillis(1));
+    let mut metadata = Metadata::new();
+    metadata.apply(1, &Command::Init(init).encode()).unwrap();
+    metadata.apply(2, &Command::CreateTopic(create).encode()).unwrap();
+    metadata.view()
+}
+
+fn beat(members: &mut ShareMembers, topics: &MetadataView, number: usize, epoch: i32) -> Result<Heard> {
+    let ask = ShareHeartbeat {
+        group: "crew".into(),
+        member: number.to_string(),
+        epoch,
+        client_id: String::new(),
+        client_host: String::new(),
+        topics: (epoch == 0).then(|| vec!["jobs".into()]),
+    };
+    let bounds = Settings { members_max: 350, ..Settings::of(&Limits::simulation()) };
+    members.hear(Mono(0), &ask, &ShareGroup::default(), topics, &bounds)
+}
+
+#[test]
+fn up_to_a_hundred_members_have_all_partitions_and_more_take_turns() {
+    for (count, partitions, each) in
+        [(100, 8, 100..=100), (101, 8, 50..=51), (350, 8, 87..=88), (350, 1, 350..=350)]
+    {
+        let (mut members, topics) = (ShareMembers::default(), jobs(partitions));
+        (0..2 * count)
+            .for_each(|turn| drop(beat(&mut members, &topics, turn % count, (turn / count) as i32).unwrap()));
+        let mut readers = vec![0; partitions as usize];
+        for member in members.describe("crew").members {
+            assert!(!member.assigned[0].1.is_empty());
+            member.assigned[0].1.iter().for_each(|number| readers[number.0 as usize] += 1);
+        }
+        assert!(readers.iter().all(|readers| each.contains(readers)), "{count} members: {readers:?}");
+        assert_eq!(beat(&mut members, &topics, count, 0).is_err(), count == 350, "the group is full");
+    }
+}
+
+#[test]
+fn a_member_is_told_of_a_new_topic_until_it_has_heard_and_joins_again_after_silence() {
+    let (members, topics) = (&mut ShareMembers::default(), &jobs(2));
+    let first = beat(members, &MetadataView::default(), 1, 0).unwrap();
+    assert_eq!(first.assigned, Some(Vec::new()));
+    let lost = beat(members, topics, 1, first.epoch).unwrap();
+    assert_eq!(lost.assigned.as_ref().unwrap()[0].1.len(), 2);
+    assert_eq!(beat(members, topics, 1, first.epoch).unwrap(), lost);
+    assert_eq!(beat(members, topics, 1, lost.epoch).unwrap().assigned, None);
+    assert_eq!(beat(members, topics, 1, lost.epoch + 1).unwrap_err().code, Code::FencedMemberEpoch);
+    members.sweep(Mono(45_000_000_000));
+    assert_eq!(beat(members, topics, 1, lost.epoch).unwrap_err().code, Code::UnknownMember);
+}
+
+fn starting(value: &str) -> Result<ShareGroup> {
+    let change = ("share.auto.offset.reset".to_owned(), Change::Set(value.to_owned()));
+    ShareGroup::default().altered(&ShareChange::Settings(vec![change]))
+}
+
+#[test]
+fn a_start_is_taken_as_kafka_writes_it() {
+    for (value, start) in
+        [(" EARLIEST", Start::Earliest), ("by_duration:P1DT2H3M4.5S", Start::Ago(93_784_500))]
+    {
+        assert_eq!(starting(value).unwrap().terms().start, start);
+    }
+    for value in [
+        "",
+        "none",
+        "latest\ntopic=1",
+        "by_duration:PT",
+        "by_duration:P1M",
+        "by_duration:PT-1S",
+        "by_duration:PT1S2H",
+    ] {
+        assert_eq!(starting(value).unwrap_err().code, Code::InvalidSetting, "{value}");
+    }
+}
+
+#[test]
+fn a_group_is_stored_as_lines_of_a_generation_that_no_other_group_has() {
+    let read = ShareChange::Read(vec![TopicId(Uuid::from_u128(7))]);
+    let group = starting("earliest").unwrap().altered(&read).unwrap();
+    let stored = group.generation(UnixMillis(1));
+    assert_eq!(
+        &*stored.protocol,
+        "share.auto.offset.reset=earliest\ntopic=00000000-0000-0000-0000-000000000007\n"
+    );
+    assert_eq!(ShareGroup::of(&stored), Some(group));
+    assert_eq!(ShareGroup::of(&Generation { leader: Box::default(), ..stored }), None);
+}

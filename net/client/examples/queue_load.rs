@@ -1,0 +1,165 @@
+//! The native load of `bench/peers/queues`; each verb prints its figures as JSON.
+//!
+//! - `queue_load ADDR settle QUEUE WORKERS TAKE SECONDS`: a producer and workers at once, as `bench/peers/workers` does it.
+//! - `queue_load ADDR latency QUEUE SECONDS`: one record at a time, by turns to a waiting worker and to a subscriber.
+//! - `queue_load ADDR idle NAME COUNT`: makes queues, and has one record of each done.
+#![allow(clippy::print_stdout)]
+
+use bytes::Bytes;
+use flumen_client::blocking::RawConnection;
+use flumen_client::model::batch::{BatchBuilder, Compression};
+use flumen_client::model::{GroupId, Offset, Result, ShardId, UnixMillis};
+use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
+use flumen_wire::{
+    Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
+    TakeRequest, Verdict,
+};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+const VALUE: [u8; 256] = [7; 256];
+/// Records that are produced and not settled, at most.
+const OPEN_MAX: usize = 10_000;
+/// The default of Kafka's Java client.
+const BATCH_BYTES: usize = 16 * 1024;
+const WARM_UP: Duration = Duration::from_secs(1);
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let args: Vec<String> = std::env::args().collect();
+    let [_, addr, verb, name, numbers @ ..] = &args[..] else { panic!("see the head of queue_load.rs") };
+    let numbers: Vec<u32> = numbers.iter().map(|number| number.parse().expect("a number")).collect();
+    let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+    match (verb.as_str(), &numbers[..]) {
+        ("settle", &[workers, take, time]) => settle(addr, name, workers, take, seconds(time)).await,
+        ("latency", &[time]) => latency(addr, name, seconds(time)),
+        ("idle", &[count]) => (0..count)
+            .try_for_each(|number| Lane::new(addr, &format!("{name}-{number}"), true)?.work().map(drop)),
+        _ => panic!("see the head of queue_load.rs"),
+    }
+}
+
+async fn settle(addr: &str, queue: &str, workers: u32, records_max: u32, time: Duration) -> Result<()> {
+    let client = Client::new(addr, Settings::default());
+    client.admin()?.create_topic(queue, 1, &[("queue", "true")]).await?;
+    let (room, settled, mut tasks) =
+        (Arc::new(Semaphore::new(OPEN_MAX)), Arc::<AtomicUsize>::default(), JoinSet::new());
+    for _ in 0..workers {
+        let worker = client.worker(queue, WorkerSettings { records_max, ..WorkerSettings::default() })?;
+        tasks.spawn(work(worker, room.clone(), settled.clone()));
+    }
+    let producer =
+        client.producer(ProducerSettings { batch_bytes: BATCH_BYTES, ..ProducerSettings::default() })?;
+    let record = NewRecord::to(queue).value(Bytes::from_static(&VALUE));
+    tasks.spawn(async move {
+        while let Ok(permit) = room.acquire().await {
+            permit.forget();
+            drop(producer.send(record.clone()));
+        }
+        Ok(())
+    });
+    tokio::time::sleep(WARM_UP).await;
+    let (began, before) = (Instant::now(), settled.load(Ordering::Relaxed));
+    if let Ok(Some(ended)) = tokio::time::timeout(time, tasks.join_next()).await {
+        return ended.expect("no task panics");
+    }
+    let rate = (settled.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64();
+    println!("{{\"per_second\": {rate}}}");
+    tasks.shutdown().await;
+    client.admin()?.delete_topic(queue).await
+}
+
+async fn work(mut worker: Worker, room: Arc<Semaphore>, settled: Arc<AtomicUsize>) -> Result<()> {
+    loop {
+        let jobs = worker.next_all().await?;
+        let count = jobs.len();
+        worker.accept_all(jobs).await?;
+        settled.fetch_add(count, Ordering::Relaxed);
+        room.add_permits(count);
+    }
+}
+
+/// A new topic of one partition, with a connection to write and one to read.
+struct Lane {
+    group: GroupId,
+    batch: Bytes,
+    next: Offset,
+    writer: RawConnection,
+    reader: RawConnection,
+}
+
+impl Lane {
+    fn new(addr: &str, name: &str, is_queue: bool) -> Result<Lane> {
+        let mut admin = RawConnection::connect(addr, Some(ShardId(0)))?;
+        let settings = vec![("queue".to_owned(), is_queue.to_string())];
+        admin.call(&CreateTopicRequest { name: name.to_owned(), partitions: 1, settings })?;
+        let partition =
+            &admin.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics[0].partitions[0];
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut batch = BatchBuilder::new(BATCH_BYTES, Compression::None)?;
+        batch.append(UnixMillis(now.as_millis() as i64), None, Some(&VALUE), &[])?;
+        let dial = || RawConnection::connect(addr, Some(partition.shard));
+        Ok(Lane {
+            group: partition.group,
+            batch: batch.finish(),
+            next: Offset(0),
+            writer: dial()?,
+            reader: dial()?,
+        })
+    }
+
+    /// How long a record takes until it is acked, and the reader has it if one waits.
+    fn produce(&mut self, is_awaited: bool) -> Result<Duration> {
+        let began = Instant::now();
+        self.writer.send_batch(self.group, Acks::Quorum, &self.batch)?;
+        self.writer.recv()?;
+        if is_awaited {
+            self.reader.recv()?;
+        }
+        Ok(began.elapsed())
+    }
+
+    /// How long a record takes to a worker that waits, and how long its accept.
+    fn work(&mut self) -> Result<[Duration; 2]> {
+        let (group, worker, first) = (self.group, 1, self.next);
+        self.reader.send(&TakeRequest {
+            groups: vec![group],
+            worker,
+            records_max: 1,
+            bytes_max: 1 << 16,
+            wait_ms: 10_000,
+        })?;
+        let (delivered, began) = (self.produce(true)?, Instant::now());
+        self.next = first.plus(1);
+        let settlements = vec![Settlement { first, end: self.next, verdict: Verdict::Accept }];
+        self.reader.call(&SettleRequest { group, worker, settlements })?;
+        Ok([delivered, began.elapsed()])
+    }
+}
+
+fn latency(addr: &str, name: &str, time: Duration) -> Result<()> {
+    let mut queue = Lane::new(addr, name, true)?;
+    let mut read = Lane::new(addr, &format!("{name}-read"), false)?;
+    let mut unread = Lane::new(addr, &format!("{name}-unread"), false)?;
+    read.reader.call(&SubscribeRequest {
+        group: read.group,
+        handle: 0,
+        offset: Offset(0),
+        credit_bytes: 1 << 16,
+    })?;
+    let (began, mut rounds) = (Instant::now(), Vec::new());
+    while began.elapsed() < time {
+        let [worker, accept] = queue.work()?;
+        rounds.push([worker, accept, unread.produce(false)?, read.produce(true)?]);
+        read.reader.send(&CreditRequest { handle: 0, credit_bytes: read.batch.len() as u32 })?;
+    }
+    let medians = ["worker", "accept", "produce", "subscriber"].iter().enumerate().map(|(at, name)| {
+        rounds.sort_unstable_by_key(|round| round[at]);
+        format!("\"{name}_us\": {}", rounds[rounds.len() / 2][at].as_micros())
+    });
+    println!("{{{}}}", medians.collect::<Vec<_>>().join(", "));
+    Ok(())
+}

@@ -1,0 +1,122 @@
+"""Share groups (KIP-932) with Java's KafkaShareConsumer and with franz-go, on queues and on ordinary topics."""
+
+import itertools
+import os
+import subprocess
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+from faces import Confluent
+from lines import PATIENCE_SECONDS, Lines
+from node import FLUMEN, Cluster, Node, soon
+from programs import becomes, records
+
+CLIENTS = os.environ["CLIENTS"]
+JARS = f"{CLIENTS}/java-4.3.1"
+COMMANDS = {
+    "java": ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-cp", f"{JARS}:{JARS}/*", "Sharer"],
+    "franz-go": [f"{CLIENTS}/sharer"],
+}
+QUEUE = {"queue": "true", "queue.retry.ms": "0"}
+
+
+class Sharer(Lines):
+    def __init__(self, library: str, node: Node | Cluster, group: str, topic: str) -> None:
+        super().__init__([*COMMANDS[library], group, topic], node.kafka)
+
+    def take(self) -> list[str]:
+        """The next records, each as VALUE:DELIVERIES."""
+        taken: list[str] = []
+        assert soon(lambda: taken.extend(self.ask("take").split()) or taken), "nothing comes"
+        return taken
+
+
+def what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter(client: Confluent, node: Node | Cluster) -> None:
+    for library in COMMANDS:
+        client.create(library, 1, QUEUE)
+        client.produce(library, [(None, b"hard", [])], codec="zstd")
+        member = Sharer(library, node, library, library)
+        assert (member.take(), member.ask("release")) == (["hard:1"], "hard")
+        assert (member.take(), member.ask("reject")) == (["hard:2"], "hard")
+        client.produce(library, [(None, b"long", [])])
+        assert (member.take(), member.ask("renew")) == (["long:1"], "long")
+        # Java's gives what is renewed once more.
+        assert library != "java" or member.take() == ["long:1"]
+        assert member.ask("accept") == "long"
+        becomes([], lambda: records(node, library))
+        assert records(node, f"dlq.{library}") == ["hard"]
+
+
+def groups_on_an_ordinary_topic_each_get_all_and_delete_nothing(client: Confluent, node: Node | Cluster) -> None:
+    client.create("news", 3)
+    for partition in range(3):
+        client.produce("news", [(None, b"%d" % number, []) for number in range(partition, 90, 3)], partition)
+    admin = client.kafka.admin
+    earliest = admin.ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=admin.AlterConfigOpType.SET)
+    for library in COMMANDS:
+        group = admin.ConfigResource("group", f"{library} readers", incremental_configs=[earliest])
+        client.admin.incremental_alter_configs([group])[group].result(PATIENCE_SECONDS)
+        member, done = Sharer(library, node, group.name, "news"), []
+        while len(done) < 90:
+            member.take()
+            done += member.ask("accept").split()
+        assert sorted(map(int, done)) == list(range(90))
+    assert len(records(node, "news")) == 90
+
+
+def three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills(client: Confluent, node: Node | Cluster) -> None:
+    """Beside the two, `flumen queue take`. It prints a record before it accepts it, and says nothing of the answer."""
+    client.create("jobs", 3, QUEUE | {"queue.deliveries.max": "100", "queue.lock.ms": "10000"})
+    seen: dict[str, list[str]] = {name: [] for name in [*COMMANDS, "native"]}
+    settled: list[str] = []
+    fed, over = threading.Event(), threading.Event()
+
+    def feed() -> set[str]:
+        numbers = itertools.takewhile(lambda _: not fed.wait(0.001), itertools.count())
+        keyed = ((b"%d" % number, b"%d" % number, []) for number in numbers)
+        return set(map(str, range(len(client.produce("jobs", keyed, -1, idempotent=True)))))
+
+    def share(library: str) -> None:
+        member = Sharer(library, node, "jobs", "jobs")
+        while not over.is_set():
+            if taken := member.ask("take").split():
+                seen[library] += [one.split(":")[0] for one in taken]
+                settled.extend(member.ask("accept").split())
+
+    def work() -> None:
+        while not over.is_set():
+            take = [FLUMEN, "queue", "take", "jobs", "--count", "50", "--idle", "1", "--server", node.native]
+            gone = set(settled)
+            taken = subprocess.run(take, capture_output=True, text=True).stdout.split()
+            assert gone.isdisjoint(taken), f"{gone.intersection(taken)} came again"
+            seen["native"] += taken
+            time.sleep(0.05)
+
+    def all_work() -> None:
+        before = {name: len(values) for name, values in seen.items()}
+        assert soon(lambda: all(len(seen[name]) > count + 200 for name, count in before.items())), f"some stay at {before}"
+
+    with ThreadPoolExecutor(4) as threads:
+        feeding, working = threads.submit(feed), [threads.submit(work), *(threads.submit(share, one) for one in COMMANDS)]
+        try:
+            for kill in lambda: node.restart_leader("jobs"), node.restart_coordinator, fed.set:
+                all_work()
+                kill()
+            acked = feeding.result()
+            becomes([], lambda: records(node, "jobs"))
+        finally:
+            fed.set()
+            over.set()
+    for one in working:
+        one.result()
+    assert set().union(*seen.values()) == acked
+    assert not (twice := [value for value, times in Counter(settled).items() if times > 1]), twice
+
+
+SCENARIOS = [
+    what_is_released_comes_again_and_what_is_rejected_is_a_dead_letter,
+    groups_on_an_ordinary_topic_each_get_all_and_delete_nothing,
+    three_kinds_of_workers_lose_nothing_and_settle_nothing_twice_over_kills,
+]

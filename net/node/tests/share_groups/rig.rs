@@ -1,0 +1,172 @@
+//! A node with two shards, somebody who makes and fills topics there, and members as bare as the protocol.
+
+use crate::common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
+use crate::common::{Asker, MemHost, config, run_node};
+use flumen_io::Host;
+use flumen_io::mem::MemWorld;
+use flumen_kafka::Api;
+use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use flumen_kafka::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use flumen_kafka::messages::*;
+use flumen_model::batch::{BatchBuilder, Compression};
+use flumen_model::{TopicId, UnixMillis};
+use flumen_node::NodeConfig;
+use flumen_wire::CreateTopicRequest;
+use std::future::Future;
+use std::time::Duration;
+
+pub(crate) const TOPIC: &str = "jobs";
+pub(crate) const QUEUE: [(&str, &str); 2] = [("queue", "true"), ("queue.retry.ms", "0")];
+pub(crate) const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+pub(crate) const ACCEPT: i8 = 1;
+pub(crate) const RELEASE: i8 = 2;
+pub(crate) const REJECT: i8 = 3;
+pub(crate) const RENEW: i8 = 4;
+pub(crate) const NOT_LENT: i16 = 121;
+
+pub(crate) fn in_world<F: Future<Output = ()> + 'static>(
+    world: &MemWorld,
+    test: impl FnOnce(Rig) -> F + Send + 'static,
+) {
+    let config = NodeConfig { kafka: Some(listening(KAFKA.parse().unwrap(), 1)), ..config(2) };
+    let client =
+        |host: MemHost| async move { test(Rig { admin: KafkaClient::connect(&host).await, host }).await };
+    assert_eq!(run_node(world, 1, 2, config, |machine| machine, client).failed.get(), None);
+}
+
+pub(crate) fn on_a_node<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rig) -> F + Send + 'static) {
+    in_world(&MemWorld::new(), test);
+}
+
+pub(crate) struct Rig {
+    pub(crate) host: MemHost,
+    pub(crate) admin: KafkaClient,
+}
+
+impl Rig {
+    pub(crate) async fn create(&self, partitions: u32, settings: &[(&str, &str)]) {
+        let settings = settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        let create = CreateTopicRequest { name: TOPIC.to_owned(), partitions, settings };
+        Asker::connect(&self.host, 0).await.ask(&create).await.unwrap();
+    }
+
+    /// One batch of so many records.
+    pub(crate) async fn produce(&self, partition: i32, records: usize) {
+        let mut batch = BatchBuilder::new(1 << 20, Compression::None).unwrap();
+        (0..records).for_each(|_| {
+            _ = batch.append(UnixMillis(self.host.wall_ms()), None, Some(b"job"), &[]).unwrap()
+        });
+        let answer: ProduceResponse =
+            self.admin.ask_in(Api::Produce, 12, &produce_of(TOPIC, partition, -1, batch.finish())).await;
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    pub(crate) async fn set_group(&self, group: &str, setting: (&str, &str)) -> i16 {
+        self.set(32, group, setting).await
+    }
+
+    pub(crate) async fn set_topic(&self, setting: (&str, &str)) {
+        assert_eq!(self.set(2, TOPIC, setting).await, 0);
+    }
+
+    async fn set(&self, kind: i8, of: &str, (key, value): (&str, &str)) -> i16 {
+        let config = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
+        let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(of));
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![resource.with_configs(vec![config])]);
+        let answer: IncrementalAlterConfigsResponse =
+            self.admin.ask(Api::IncrementalAlterConfigs, &request).await;
+        answer.responses[0].error_code
+    }
+
+    pub(crate) async fn sleep_ms(&self, ms: u64) {
+        self.host.sleep(Duration::from_millis(ms)).await;
+    }
+
+    /// Of the first partition, when it has had time to move.
+    pub(crate) async fn log_start(&self) -> i64 {
+        self.sleep_ms(1_000).await;
+        let first = vec![ListOffsetsPartition::default().with_timestamp(-2)];
+        let topic = ListOffsetsTopic::default().with_name(name(TOPIC)).with_partitions(first);
+        let answer: ListOffsetsResponse =
+            self.admin.ask(Api::ListOffsets, &ListOffsetsRequest::default().with_topics(vec![topic])).await;
+        answer.topics[0].partitions[0].offset
+    }
+
+    pub(crate) async fn member(&self, group: &str) -> Member {
+        let topic = self.admin.topic(TOPIC).await.topics.remove(0);
+        Member {
+            client: KafkaClient::connect(&self.host).await,
+            group: group.to_owned(),
+            id: self.host.entropy().to_string(),
+            topic: TopicId(topic.topic_id),
+            partitions: topic.partitions.len() as i32,
+            epoch: 0,
+        }
+    }
+}
+
+pub(crate) struct Member {
+    pub(crate) client: KafkaClient,
+    group: String,
+    id: String,
+    pub(crate) topic: TopicId,
+    partitions: i32,
+    /// Of the session's next request.
+    pub(crate) epoch: i32,
+}
+
+impl Member {
+    /// The session's next request; the first one names all partitions.
+    pub(crate) fn next(&mut self) -> ShareFetchRequest {
+        let all = (0..self.partitions).filter(|_| self.epoch == 0);
+        let all = all.map(|number| FetchPartition::default().with_partition_index(number)).collect();
+        self.epoch += 1;
+        ShareFetchRequest::default()
+            .with_group_id(Some(GroupId(text(&self.group))))
+            .with_member_id(Some(text(&self.id)))
+            .with_share_session_epoch(self.epoch - 1)
+            .with_topics(vec![FetchTopic::default().with_topic_id(self.topic.0).with_partitions(all)])
+    }
+
+    pub(crate) async fn ask(&self, request: ShareFetchRequest) -> ShareFetchResponse {
+        self.client.ask_in(Api::ShareFetch, 1, &request).await
+    }
+
+    /// What it is lent: partition, first and last offset, deliveries.
+    pub(crate) async fn take(&mut self, records_max: i32, wait_ms: i32) -> Vec<(i32, i64, i64, i16)> {
+        let request = self.next().with_max_records(records_max).with_max_wait_ms(wait_ms);
+        let (answer, mut lent) = (self.ask(request).await, Vec::new());
+        assert_eq!(answer.error_code, 0);
+        for part in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+            assert_eq!(part.error_code, 0, "{:?}", part.error_message);
+            let runs = part.acquired_records.iter();
+            lent.extend(
+                runs.map(|run| (part.partition_index, run.first_offset, run.last_offset, run.delivery_count)),
+            );
+        }
+        lent
+    }
+
+    /// Speaks of records of the first partition.
+    pub(crate) async fn say(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
+        let said = AcknowledgementBatch::default().with_first_offset(first).with_last_offset(last);
+        let mut request = self.next();
+        request.topics[0].partitions = vec![
+            FetchPartition::default()
+                .with_acknowledgement_batches(vec![said.with_acknowledge_types(types.to_vec())]),
+        ];
+        let answer = self.ask(request).await;
+        answer.responses.first().map_or(answer.error_code, |topic| topic.partitions[0].acknowledge_error_code)
+    }
+
+    pub(crate) async fn beat(&self, epoch: i32) -> ShareGroupHeartbeatResponse {
+        let request = ShareGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(text(&self.group)))
+            .with_member_id(text(&self.id))
+            .with_member_epoch(epoch)
+            .with_subscribed_topic_names((epoch == 0).then(|| vec![name(TOPIC)]));
+        self.client.ask(Api::ShareGroupHeartbeat, &request).await
+    }
+}
