@@ -43,8 +43,8 @@ pub(super) struct Operator {
     chance: Chance,
     /// The life of each name that is there now.
     topics: [Option<TopicKey>; NAMES.len()],
-    /// Names of which an order may still be on its way, and be carried out late: they stay as they are.
-    in_doubt: [bool; NAMES.len()],
+    /// Names that are not made or deleted any more.
+    stays: [bool; NAMES.len()],
     progress: Rc<Progress>,
 }
 
@@ -57,7 +57,7 @@ impl Operator {
             asker: KafkaAsker::at(&scene.host, "operator", Dialect::Java, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
-            in_doubt: [false; NAMES.len()],
+            stays: [false; NAMES.len()],
             progress: progress.clone(),
         };
         (operator, progress)
@@ -74,14 +74,15 @@ impl Operator {
             let (before, began) = (self.topics[which], self.scene.host.now());
             match (deed, before) {
                 (0..=1, _) => self.delete_records().await,
-                (_, None) | (2..=3, _) if self.in_doubt[which] => self.delete_records().await,
+                (_, None) | (2..=3, _) if self.stays[which] => self.delete_records().await,
                 (_, None) => self.create(which).await,
                 (2..=3, Some(key)) => self.delete(which, key).await,
                 (4, Some(_)) => self.alter(which).await,
                 (_, Some(key)) => self.fill(key).await,
             }
+            // An order that was given up may still be on its way, and be carried out late.
             let was_held_up = self.scene.host.now().since(began) >= ANSWERS_WITHIN;
-            self.in_doubt[which] |= was_held_up && self.topics[which] != before;
+            self.stays[which] |= was_held_up && self.topics[which] != before;
             let wait = self.chance.skewed(10, 400);
             self.scene.host.sleep(Duration::from_millis(wait)).await;
         }
@@ -94,6 +95,12 @@ impl Operator {
             self.delete_records().await;
             let wait = self.chance.skewed(10, 200);
             self.scene.host.sleep(Duration::from_millis(wait)).await;
+        }
+    }
+
+    fn note_order(&self) {
+        if !self.scene.plan.with_first_records {
+            self.scene.note_order();
         }
     }
 
@@ -131,13 +138,14 @@ impl Operator {
 
     async fn create(&mut self, which: usize) {
         let (name, partitions) = (NAMES[which], self.chance.between(1, PARTITIONS_MAX) as u32);
+        let partitions = if self.scene.plan.with_first_records { 1 } else { partitions };
         let wish = Wish { partitions, ..Wish::default() };
         let key = self.scene.book.oracle.borrow_mut().topics.asked(name, wish, self.now());
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
             .with_num_partitions(partitions as i32)
             .with_replication_factor(-1);
-        self.scene.note_order();
+        self.note_order();
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |answer: CreateTopicsResponse| Some(answer.topics.first()?.error_code);
         // An earlier try may have made it, and a node may know older metadata: it is there when all say so.
@@ -161,8 +169,11 @@ impl Operator {
         self.scene.count("topics made", 1);
         self.scene.book.oracle.borrow_mut().topics.made(key);
         self.topics[which] = Some(key);
-        if self.scene.plan.with_the_operator {
+        if self.scene.plan.with_first_records {
             self.fill(key).await;
+            self.scene.note_order();
+            // It is still there when its records are looked for.
+            self.stays[which] = true;
         }
     }
 
@@ -170,7 +181,7 @@ impl Operator {
         let name = NAMES[which];
         self.scene.book.oracle.borrow_mut().topics.delete_asked(key);
         let topic = DeleteTopicState::default().with_name(Some(topic_name(name)));
-        self.scene.note_order();
+        self.note_order();
         let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |answer: DeleteTopicsResponse| Some(answer.responses.first()?.error_code);
         let Some((code, is_first)) = self.insist(Api::DeleteTopics, &request, code_of).await else { return };
@@ -244,7 +255,7 @@ impl Operator {
             }
             self.progress.acked_at.set(now);
             // Now the topic has something to lose.
-            self.scene.note_order();
+            self.note_order();
             return self.scene.count("records acked in topics that come and go", ids.len() as u64);
         }
     }

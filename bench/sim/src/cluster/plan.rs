@@ -146,6 +146,8 @@ pub struct ClusterPlan {
     pub committers: u32,
     /// Troubles come when the operator has just asked for something.
     pub with_the_operator: bool,
+    /// Then only when a new topic of one partition has just taken its first records.
+    pub with_first_records: bool,
     /// They come when a member of the consumer group has just been told its share.
     pub with_the_members: bool,
     /// Somebody reads everything from the start again and again.
@@ -191,6 +193,7 @@ impl ClusterPlan {
             are_idle: false,
             committers: 1,
             with_the_operator: false,
+            with_first_records: false,
             with_the_members: false,
             has_rereader: false,
             are_loyal: false,

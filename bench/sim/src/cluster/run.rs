@@ -185,7 +185,8 @@ async fn conduct(scene: &Rc<Scene>) {
         }
         if scene.plan.with_the_operator || scene.plan.with_the_members {
             let known = scene.orders();
-            scene.cluster.until(ORDERS_WITHIN, || scene.orders() > known).await;
+            let within = if scene.plan.with_first_records { 10 * ORDERS_WITHIN } else { ORDERS_WITHIN };
+            scene.cluster.until(within, || scene.orders() > known).await;
         }
         match scene.plan.is_one_by_one {
             true => serves_on(scene, &steady, trouble).await,

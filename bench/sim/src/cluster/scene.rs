@@ -326,6 +326,11 @@ impl Scene {
         let has = |site: &&Rc<Site>| {
             self.book.disks.borrow_mut().has(site.number, site.machine.world(), acked.sequence)
         };
+        if 2 * self.sites.iter().filter(has).count() <= REPLICAS {
+            self.sites
+                .iter()
+                .for_each(|site| self.book.disks.borrow_mut().search(site.number, site.machine.world()));
+        }
         let having: Vec<_> = self.sites.iter().filter(has).map(|site| site.number + 1).collect();
         if 2 * having.len() <= REPLICAS {
             let what = format!(

@@ -122,14 +122,17 @@ pub(super) const STORIES: [ClusterScenario; 20] = [
             plan.slowness =
                 Slowness { files: "/shard-00/journal/", per_million: 500_000, most: Duration::from_secs(1) };
             for trouble in &mut plan.troubles {
-                trouble.kind = if plan.seed.is_multiple_of(2) { Kind::Blackout } else { trouble.kind };
-                // Until then all serve again.
-                trouble.after +=
-                    if trouble.kind == Kind::Blackout { Duration::from_secs(4) } else { Duration::ZERO };
                 trouble.aim.path =
                     if chance.one_in(1, 2) { "/shard-01/journal/" } else { "/journal/" }.to_string();
                 trouble.aim.changes = chance.skewed(1, 20);
                 trouble.aim.polls = trouble.aim.polls.min(40);
+            }
+            if chance.one_in(1, 2) {
+                (plan.with_first_records, plan.are_slow, plan.members) = (true, true, 0);
+                plan.troubles.truncate(2);
+                for trouble in &mut plan.troubles {
+                    (trouble.kind, trouble.after) = (Kind::Blackout, Duration::ZERO);
+                }
             }
         },
     ),

@@ -3,6 +3,7 @@
 
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::BatchView;
+use flumen_model::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,15 @@ struct Shelf {
     places: BTreeMap<BatchName, Vec<(PathBuf, Range<u64>)>>,
 }
 
+impl Shelf {
+    fn note(&mut self, path: &Path, position: u64, write: &[u8]) {
+        for (name, at) in batches(write) {
+            let place = position + at.start as u64..position + at.end as u64;
+            self.places.entry(name).or_default().push((path.to_owned(), place));
+        }
+    }
+}
+
 impl Disks {
     /// Takes in what was written since the last look. A machine remembers its last few hundred writes: look often.
     pub(in crate::cluster) fn look(&mut self, machine: usize, world: &MemWorld) {
@@ -32,10 +42,16 @@ impl Disks {
         shelf.writes = writes;
         for (path, place) in fresh.into_iter().filter(|(path, _)| is_journal(path)) {
             let Ok(bytes) = world.read_range(&path, place.clone()) else { continue };
-            for (name, at) in batches(&bytes) {
-                let place = place.start + at.start as u64..place.start + at.end as u64;
-                shelf.places.entry(name).or_default().push((path.clone(), place));
-            }
+            shelf.note(&path, place.start, &bytes);
+        }
+    }
+
+    /// Reads a machine's journals whole: nobody is told of the writes that were under way when its process was killed.
+    pub(in crate::cluster) fn search(&mut self, machine: usize, world: &MemWorld) {
+        let shelf = self.0.entry(machine).or_default();
+        for (path, size) in world.files().into_iter().filter(|(path, _)| is_journal(path)) {
+            let Ok(bytes) = world.read_range(&path, 0..size) else { continue };
+            (0..bytes.len()).step_by(BLOCK_BYTES).for_each(|at| shelf.note(&path, at as u64, &bytes[at..]));
         }
     }
 
