@@ -52,6 +52,14 @@ class Brokers:
                 ticks += sum(map(int, stat.read().rpartition(")")[2].split()[11:13]))
         return ticks / os.sysconf("SC_CLK_TCK")
 
+    def kill_for(self, seconds: float) -> None:
+        """kill -9 for the last of them, and a new start after that time."""
+        killed = self.processes[-1]
+        killed.kill()
+        time.sleep(seconds)
+        self.processes[-1] = subprocess.Popen(killed.args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        killed.wait()
+
     def stop(self):
         for process in self.processes:
             process.send_signal(signal.SIGTERM)
@@ -91,11 +99,12 @@ class Kafka(Brokers):
 
 class Flumen(Brokers):
     def start(self, binary, directory, nodes, settings=()):
-        peers = free_ports(nodes)
+        free = free_ports(2 * nodes)
+        peers, kafkas = free[:nodes], free[nodes:]
         form = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(peers, 1))
         for number, peer in enumerate(peers, 1):
             command = [binary, "start", "--data", f"{directory}/{number}", "--log-level", "warn"]
-            command += ["--native", "127.0.0.1:0", "--kafka", "127.0.0.1:0"]
+            command += ["--native", "127.0.0.1:0", "--kafka", f"127.0.0.1:{kafkas[number - 1]}"]
             if nodes > 1:
                 # Idle cores that spin would take the processors from the other nodes.
                 command += ["--peer", f"127.0.0.1:{peer}", "--form", form, "--set", "spin_us=0"]

@@ -296,7 +296,7 @@ impl Conductor {
     /// A node has to have room, and everything that the others have.
     fn wait_until_whole(&mut self, node: usize) -> Result<()> {
         self.wait_while(|this| match Standing::ask(&this.fleet.natives(), node) {
-            Ok(Standing { is_full: false, is_behind: false }) => None,
+            Ok(Standing { is_full: false, is_behind: false, .. }) => None,
             Ok(Standing { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
             Ok(_) => Some(format!("node {} lacks what the others have", node + 1)),
             Err(error) => Some(format!("a node does not say how it is: {error}")),

@@ -17,6 +17,8 @@ pub(super) struct Standing {
     pub(super) is_full: bool,
     /// It lacks records that others have.
     pub(super) is_behind: bool,
+    /// It fetches them from their segments.
+    pub(super) is_filled: bool,
 }
 
 impl Standing {
@@ -35,7 +37,8 @@ impl Standing {
         let cluster = &shard["cluster"];
         if by == node {
             self.is_full |= shard["full"] == true;
-            self.is_behind |= number(&cluster["records_missing"]) > 0;
+            self.is_filled |= number(&cluster["records_missing"]) > 0;
+            self.is_behind |= self.is_filled;
         }
         let behind = cluster["behind"].as_array().into_iter().flatten();
         let lacks = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);

@@ -4,8 +4,9 @@
 use super::fleet::Fleet;
 use super::link::Links;
 use super::proxy::Ways;
+use super::standing::Standing;
 use super::{Members, NODES, form, routes};
-use crate::drive::Target;
+use crate::drive::{Target, run_count};
 use crate::fault::failed;
 use crate::floor::Pins;
 use crate::measure::accounts::resident_bytes;
@@ -14,6 +15,7 @@ use crate::subject::native::NativeNode;
 use crate::subject::{Crowd, Load, Node, Reader};
 use crate::sys;
 use flumen_model::error::{Code, Error, Result};
+use flumen_model::limits::{FILL_BYTES_PER_SECOND, Limits};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -94,6 +96,56 @@ impl Trio {
             self.slow_down(&load, None).and(ran)
         }))
     }
+
+    /// A part that runs while a follower of both topics is filled: it has stood still while more of `load` came than a cache
+    /// holds, and than it can fetch in the part's time.
+    pub(crate) fn beside_fill(
+        self: Arc<Self>,
+        part: Box<dyn Part>,
+        measured: Load,
+        load: Load,
+    ) -> Box<dyn Part> {
+        Box::new(RunAs::new(part, move |part, length| {
+            let bytes =
+                Limits::production().cache_bytes as u64 + FILL_BYTES_PER_SECOND * (length.as_secs() + 1);
+            let (leaders, mut producer) =
+                ([self.leader(&measured)?, self.leader(&load)?], self.producer(&load)?);
+            let follower =
+                (0..NODES).find(|node| !leaders.contains(node)).expect("two of three lead at most");
+            let (fleet, requests) = (
+                self.fleet.lock().unwrap_or_else(PoisonError::into_inner),
+                bytes / producer.bytes_per_request(),
+            );
+            fleet.hold(follower, true)?;
+            let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
+            fleet.hold(follower, false).and(missed)?;
+            let is_filled = || Ok(Standing::ask(&fleet.natives(), follower)?.is_filled);
+            wait_until("the follower begins to fetch what it has missed", is_filled)?;
+            let sample = part.run(length)?;
+            if !is_filled()? {
+                return Err(Error::new(
+                    Code::Timeout,
+                    "the follower was whole before the measurement ended: run it again",
+                ));
+            }
+            wait_until("the follower is whole again", || is_filled().map(|is_filled| !is_filled))
+                .map(|()| sample)
+        }))
+    }
+}
+
+fn wait_until(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
+    let give_up = Instant::now() + PATIENCE;
+    while !is_so()? {
+        if Instant::now() > give_up {
+            return Err(Error::new(
+                Code::Timeout,
+                format!("it takes over {PATIENCE:?} until {what}: use a quieter machine"),
+            ));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
 }
 
 impl Node for Trio {

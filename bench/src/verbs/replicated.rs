@@ -1,5 +1,5 @@
 //! `bench replicated`: what a durable ack of three nodes costs, held against a bare leader with two bare followers; the same
-//! with one slow follower; and how long a dead leader's partitions take no records.
+//! with one slow follower, and with one that is filled; and how long a dead leader's partitions take no records.
 
 use super::floor::floors;
 use super::node::{SINGLE, TURN};
@@ -9,6 +9,7 @@ use crate::floor::replicated::Replicated;
 use crate::limit::Limit;
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
+use crate::subject::Load;
 use crate::subject::parts::{Press, Scene};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// What each durable write of the slow follower takes longer.
 const LATE: Duration = Duration::from_millis(20);
+/// What a follower misses. Retention must not take it away while it is fetched.
+const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..TURN };
 /// The longest that a dead leader's partitions may take no records, in microseconds: the median, and nearly all.
 const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
@@ -35,8 +38,9 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
     };
     let mut parts = floors(ground);
     parts.push(Box::new(Replicated::floor(stage)?));
-    let (_, scene) = start("direct", false)?;
+    let (trio, scene) = start("direct", false)?;
     parts.push(scene.produce("replicated", SINGLE, Press::Window));
+    parts.push(trio.beside_fill(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
     if common.wants(&["all_well", "one_slow"]) {
         let (trio, scene) = start("slowed", true)?;
         parts.push(scene.produce("all_well", SINGLE, Press::Window));
@@ -55,6 +59,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         limits: vec![
             Limit::at_most("replicated", Figure::P50, 1.5, "replicated_floor"),
             Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),
+            Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
             Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
             Limit::most("leader_killed", Figure::P50, half),
             Limit::most("leader_killed", Figure::P99, most),

@@ -209,7 +209,7 @@ impl Game {
                 self.lending = Lending::new(self.ledger());
             }
         }
-        let counts = self.lending.counts(&self.wanted());
+        let counts = self.lending.counts(&self.wanted(), &RULES);
         let all = counts.ready + counts.lent + counts.waiting + counts.dead;
         assert!(all <= RECORDS - self.ledger().start().0, "no record is counted twice");
     }
