@@ -17,6 +17,7 @@ mod prefer;
 mod read;
 mod replicate;
 mod room;
+mod scrub;
 mod sharing;
 mod standing;
 mod watch;

@@ -98,6 +98,8 @@ pub struct Limits {
     pub group_first_delay_ms: u64,
     /// A group without members is forgotten after this long; Kafka's `offsets.retention.minutes`.
     pub group_retention_ms: u64,
+    /// So often a node of a cluster reads all that it has stored, to find rot; 0 never.
+    pub scrub_every_ms: u64,
     /// Free bytes below which a warning is logged.
     pub disk_warn_bytes: u64,
     /// Free bytes below which users' records are refused.
@@ -140,6 +142,7 @@ impl Limits {
             group_session_ms_max: 1_800_000,
             group_first_delay_ms: 3_000,
             group_retention_ms: 7 * 24 * 3_600_000,
+            scrub_every_ms: 7 * 24 * 3_600_000,
             disk_warn_bytes: 8 << 30,
             disk_refuse_bytes: 2 << 30,
             disk_reserve_bytes: 1 << 30,
@@ -183,6 +186,7 @@ impl Limits {
             group_members_max: 8,
             group_session_ms_min: 100,
             group_first_delay_ms: 50,
+            scrub_every_ms: 2_000,
             disk_warn_bytes: 3 << 20,
             disk_refuse_bytes: 2 << 20,
             disk_reserve_bytes: 1 << 20,

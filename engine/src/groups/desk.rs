@@ -196,7 +196,7 @@ impl<H: Host> Shard<H> {
             }
             Ask::ShareHeartbeat(ask) => Answer::ShareHeartbeat(self.hear_sharer(control, ask).await?),
             Ask::DescribeShareGroups(ask) => {
-                let groups = ask.groups.iter().map(|group| control.describe_share_group(group));
+                let groups = ask.groups.iter().map(|group| control.describe_share_group(group, now.mono));
                 Answer::DescribeShareGroups(groups.collect())
             }
             Ask::AlterShareGroup(ask) => Answer::AlterShareGroup(self.alter_share_group(control, ask).await?),

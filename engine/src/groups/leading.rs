@@ -40,6 +40,7 @@ impl<H: Host> Shard<H> {
             let mut coordinator = control.desk.coordinator.borrow_mut();
             *coordinator = Coordinator::new(Settings::of(&self.limits));
             coordinator.know(self.view());
+            control.desk.shares.take_over(positions, now.mono);
             let groups = positions.subscriptions().filter(|(_, subscription)| subscription.has_members());
             for (name, stored) in groups.filter_map(|(name, group)| Some((name, group.generation()?))) {
                 coordinator.restore(now, name, stored);

@@ -6,13 +6,18 @@ use super::{
     ShareMembers, check_named,
 };
 use crate::control::Control;
-use crate::positions::{Command, Generation, SetGeneration, Subscription, SubscriptionName};
+use crate::positions::{Command, Generation, Positions, SetGeneration, Subscription, SubscriptionName};
 use crate::shard::Shard;
-use flumen_io::Host;
 use flumen_io::local::Notify;
+use flumen_io::{Host, Mono};
+use flumen_model::limits::CONSUMER_HEARTBEAT_MS;
 use flumen_model::{Code, Error, Result};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A member finds a new coordinator and joins again within two heartbeats.
+const HEARD_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1 as u64);
 
 /// What the desk knows of share groups beside what is durable.
 #[derive(Default)]
@@ -21,12 +26,21 @@ pub(super) struct ShareDesk {
     /// Groups with a change under way. Each is stored whole, so the next change waits for it.
     changing: RefCell<BTreeSet<String>>,
     changed: Notify,
+    /// Until then members that the coordinator before knew may not have been heard of.
+    partial_until: Cell<Mono>,
 }
 
 /// A change under way, until this is dropped.
 struct Changing<'a>(&'a ShareDesk, &'a str);
 
 impl ShareDesk {
+    pub(super) fn take_over(&self, positions: &Positions, now: Mono) {
+        let mut generations = positions.subscriptions().filter_map(|(_, group)| group.generation());
+        if generations.any(Generation::is_of_share_group) {
+            self.partial_until.set(now.plus(HEARD_WITHIN));
+        }
+    }
+
     async fn turn_of<'a>(&'a self, group: &'a str) -> Changing<'a> {
         while !self.changing.borrow_mut().insert(group.to_owned()) {
             self.changed.notified().await;
@@ -125,9 +139,13 @@ impl<H: Host> Control<H> {
         Ok(())
     }
 
-    pub(super) fn describe_share_group(&self, group: &str) -> Result<ShareGroupDescription> {
+    pub(super) fn describe_share_group(&self, group: &str, now: Mono) -> Result<ShareGroupDescription> {
         let unknown = || Error::new(Code::UnknownSubscription, format!("there is no share group {group}"));
         let stored = self.share_group(group).ok_or_else(unknown)?;
-        Ok(ShareGroupDescription { stored, live: self.desk.shares.members.borrow().describe(group) })
+        Ok(ShareGroupDescription {
+            stored,
+            live: self.desk.shares.members.borrow().describe(group),
+            is_partial: now < self.desk.shares.partial_until.get(),
+        })
     }
 }

@@ -11,10 +11,11 @@ use crate::replicated::Role;
 use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
 use flumen_io::Host;
+use flumen_model::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Entry, EntryKind};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -57,8 +58,10 @@ pub(super) struct Sharing {
     shares: RefCell<Shares>,
     /// Of the term in which it leads.
     lendings: RefCell<BTreeMap<Box<str>, Lending>>,
-    /// As whoever took last knew them, of groups that have any.
+    /// As the member that took last knew them, of groups that have any.
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
+    /// Groups that are opened or closed by a command that is not committed yet.
+    changing: RefCell<BTreeSet<Box<str>>>,
 }
 
 impl Sharing {
@@ -74,7 +77,7 @@ impl Sharing {
 
     /// Another leader lends, or this one begins anew.
     pub(super) fn forget_lent(&self) {
-        drop((self.lendings.take(), self.terms.take()));
+        drop((self.lendings.take(), self.terms.take(), self.changing.take()));
     }
 }
 
@@ -106,6 +109,12 @@ impl<H: Host> Partition<H> {
         let Ok(Some(command)) = Command::decode(&entry.data) else { return };
         let mut lendings = self.sharing.lendings.borrow_mut();
         match &command {
+            // Of the group as it was before it began anew.
+            Command::Settle(settle)
+                if lendings.get(&settle.name).is_some_and(|now| now.lent_to() < settle.lent_to) =>
+            {
+                lendings.remove(&settle.name);
+            }
             Command::Settle(settle) => {
                 lendings.get_mut(&settle.name).into_iter().for_each(|lending| lending.note(settle));
             }
@@ -116,6 +125,28 @@ impl<H: Host> Partition<H> {
             }
         }
         self.sharing.shares.borrow_mut().apply(&command);
+        if let Command::Open { name, .. } | Command::Close { name } = &command {
+            self.sharing.changing.borrow_mut().remove(name);
+        }
+    }
+
+    /// Proposes that a share group is opened or closed.
+    ///
+    /// # Errors
+    /// [`Code::LimitReached`] of one too many, and what a produce would answer.
+    pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Taker<Result<()>>> {
+        let (shares, mut changing) = (self.sharing.shares.borrow(), self.sharing.changing.borrow_mut());
+        let readers = shares.iter().filter(|(_, ledger)| !ledger.takes()).map(|(name, _)| name);
+        let others = readers.chain(changing.iter().map(|name| &**name)).filter(|other| *other != name);
+        if matches!(command, Command::Open { takes: false, .. })
+            && BTreeSet::from_iter(others).len() >= SHARE_GROUPS_PER_PARTITION_MAX
+        {
+            let message = format!(
+                "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit: delete unused ones"
+            );
+            return Err(Error::new(Code::LimitReached, message));
+        }
+        self.propose_awaited(command.encode()).inspect(|_| _ = changing.insert(name.into()))
     }
 
     /// Whether a share group is there, and takes if it shall.
@@ -124,9 +155,11 @@ impl<H: Host> Partition<H> {
     }
 
     /// These are a share group's terms from now on.
-    pub(crate) fn note_terms(&self, share: &Share) {
+    pub fn note_terms(&self, share: &Share) {
         let mut terms = self.sharing.terms.borrow_mut();
-        if terms.get(&share.name).copied().unwrap_or_default() != share.terms {
+        if terms.get(&share.name).copied().unwrap_or_default() != share.terms
+            && self.has_share(&share.name, false)
+        {
             terms.insert(share.name.clone(), share.terms);
         }
     }
@@ -168,7 +201,8 @@ impl<H: Host> Partition<H> {
         let wanted = Wanted { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
         let terms = self.sharing.terms.borrow().get(share).copied().unwrap_or_default();
-        let rules = Rules::of(&terms, (ledger.takes() && settings.is_queue()).then_some(&settings));
+        // Also where the topic is no queue any more: it may become one again, and then deletes what was given up.
+        let rules = Rules::of(&terms, ledger.takes().then_some(&settings));
         Ok(Some(look(lending, &wanted, &rules)))
     }
 
@@ -178,6 +212,13 @@ impl<H: Host> Partition<H> {
         share: &str,
         fates: Vec<(Range<Offset>, Fate)>,
     ) -> Result<Taker<Result<()>>> {
+        // They were decided for the group as it is, and would be applied to the one that takes its place.
+        if self.sharing.changing.borrow().contains(share) {
+            return Err(Error::new(
+                Code::NotLent,
+                format!("{share} begins anew: its records are lent again"),
+            ));
+        }
         let mut lendings = self.sharing.lendings.borrow_mut();
         let lending = lendings.get_mut(share).ok_or_else(|| no_share(share))?;
         let (lent_to, log_start) = (lending.lent_to(), self.log_start());
@@ -191,7 +232,7 @@ impl<H: Host> Partition<H> {
     }
 
     /// Proposes one of the partition's own commands, and gives what will tell that it is committed.
-    pub(crate) fn propose_awaited(&self, command: Bytes) -> Result<Taker<Result<()>>> {
+    fn propose_awaited(&self, command: Bytes) -> Result<Taker<Result<()>>> {
         let place = self.propose_command(command)?;
         let (giver, taker) = oneshot();
         let ack = Ack { sink: Rc::new(Told(RefCell::new(Some(giver)))), slot: 0 };

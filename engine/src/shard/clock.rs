@@ -145,7 +145,8 @@ impl<H: Host> Shard<H> {
         }
         self.awake_at.set(Some(self.now_ticks()));
         self.rouse_all();
-        for timed in self.timed.borrow().iter() {
+        for timed in self.timed.borrow_mut().iter_mut() {
+            timed.ticked_at = self.now_ticks();
             self.with_group(timed.group, |replica| {
                 replica.driver().borrow_mut().as_mut().map(|driver| driver.miss_ticks(missed))
             });

@@ -2,17 +2,21 @@
 
 use super::Shard;
 use crate::partition::{Partition, no_share};
-use crate::shares::{Command, Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
+use crate::shares::{Command, Counts, Holder, Lent, Member, Rules, Share, Start, Terms, Verdict};
 use bytes::Bytes;
+use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_model::batch::Batches;
-use flumen_model::limits::{SHARE_GROUPS_PER_PARTITION_MAX, SHARE_WINDOW_RECORDS};
+use flumen_model::limits::SHARE_WINDOW_RECORDS;
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// What a record takes, about: who wants few of them gets no long read.
 const RECORD_BYTES_USUAL: usize = 4096;
+/// How often one who waits for the journal looks whether the disk is full.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// How much a worker wants.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +65,9 @@ impl<H: Host> Shard<H> {
                 format!("{name} is no queue: read it with a consumer, or make it one with queue=true");
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        Ok(Share { name: name.into(), terms: Terms::default() })
+        // Whatever Kafka's members of the group are told: native workers renew by the queue's setting.
+        let lock_ms = Some(partition.settings().lock().as_millis() as u64);
+        Ok(Share { name: name.into(), terms: Terms { lock_ms, ..Terms::default() } })
     }
 
     fn is_owner(&self, partition: &Partition<H>, share: &str) -> bool {
@@ -91,11 +97,19 @@ impl<H: Host> Shard<H> {
                 Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };
-        if !takes {
-            check_room(partition, &share.name)?;
+        self.wait_to_settle().await;
+        if self.has_share(partition, &share.name) {
+            return Ok(());
         }
         let open = Command::Open { name: share.name.clone(), start, takes };
-        self.commit_of(partition, partition.propose_awaited(open.encode())?).await
+        self.commit_of(partition, partition.propose_share(&share.name, &open)?).await
+    }
+
+    /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
+    pub async fn wait_to_settle(&self) {
+        while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
+            let _ = timeout(&self.host, LOOK_EVERY, self.wait_room()).await;
+        }
     }
 
     /// Has a share group forget what it has settled, and begin at an offset; without one, where its terms say. A queue's owner
@@ -109,6 +123,7 @@ impl<H: Host> Shard<H> {
         share: &str,
         start: Option<Offset>,
     ) -> Result<()> {
+        self.wait_to_settle().await;
         let first = self.share_counts(partition, share)?.map(|(_, first)| first);
         if self.is_owner(partition, share) {
             let message = format!(
@@ -116,13 +131,13 @@ impl<H: Host> Shard<H> {
             );
             return if start > first { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) };
         }
-        start.map_or(Ok(()), |_| check_room(partition, share))?;
-        let mut done = partition.propose_awaited(Command::Close { name: share.into() }.encode())?;
-        if let Some(start) = start {
-            done = partition
-                .propose_awaited(Command::Open { name: share.into(), start, takes: false }.encode())?;
+        let close = first.map(|_| Command::Close { name: share.into() });
+        let open = start.map(|start| Command::Open { name: share.into(), start, takes: false });
+        let proposed = close.iter().chain(&open).map(|command| partition.propose_share(share, command));
+        match proposed.collect::<Result<Vec<_>>>()?.pop() {
+            Some(last) => self.commit_of(partition, last).await,
+            None => Ok(()),
         }
-        self.commit_of(partition, done).await
     }
 
     /// Lends records to a worker: what is free now.
@@ -140,7 +155,6 @@ impl<H: Host> Shard<H> {
             appetite.bytes_max.min((appetite.records_max as usize).saturating_mul(RECORD_BYTES_USUAL));
         loop {
             self.open_share(partition, share).await?;
-            partition.note_terms(share);
             let look = partition.with_lending(&share.name, self.moment(), |lending, wanted, rules| {
                 let first = lending.first_free(wanted, rules);
                 let first = first.filter(|first| !(appetite.has_some && lending.comes_alone(*first)));
@@ -176,6 +190,8 @@ impl<H: Host> Shard<H> {
                     let end = ends().find(|end| *end >= first.plus(records_max));
                     records_max = end.map_or(records_max, |end| end.0 - first.0);
                 }
+                let rules =
+                    &Rules { lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis), ..*rules };
                 Some(lending.lend(holder, first..ends().last()?, records_max, wanted, rules))
             })?;
             let lent = lent.flatten().unwrap_or_default();
@@ -184,6 +200,7 @@ impl<H: Host> Shard<H> {
                 self.tended.add(partition.group());
                 return Ok(Taken::Records(lent, records));
             }
+            self.host.yield_now().await;
         }
     }
 
@@ -258,16 +275,6 @@ impl<H: Host> Shard<H> {
         let ready = partition.high_watermark().0.saturating_sub(start.0);
         Ok(self.is_owner(partition, share).then_some((Counts { ready, ..Counts::default() }, start)))
     }
-}
-
-fn check_room<H: Host>(partition: &Partition<H>, share: &str) -> Result<()> {
-    if partition.has_share(share, false) || partition.share_names().len() < SHARE_GROUPS_PER_PARTITION_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "{SHARE_GROUPS_PER_PARTITION_MAX} share groups read this topic, which is the limit: delete unused ones"
-    );
-    Err(Error::new(Code::LimitReached, message))
 }
 
 /// One request says one thing of a record, and of no more records than can be lent.

@@ -3,7 +3,8 @@
 
 use super::Shard;
 use flumen_io::{Host, Mono};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// So many looks in a row must find a full disk.
@@ -13,7 +14,11 @@ const ROOM_LOOKS: u32 = 30;
 
 /// A disk that is busy with one write for longer hangs.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
-/// One that has hung is not trusted for so long.
+/// One is slow that has spent so long within a short time on writes of which each took long.
+const SLOW_FOR: Duration = Duration::from_secs(2);
+const SLOW_WRITE: Duration = Duration::from_millis(250);
+const SLOW_WITHIN: Duration = Duration::from_secs(4);
+/// One that has hung or was slow is not trusted for so long.
 const DOUBTFUL_FOR: Duration = Duration::from_secs(60);
 
 /// How a node's disk does.
@@ -21,7 +26,7 @@ const DOUBTFUL_FOR: Duration = Duration::from_secs(60);
 pub(super) enum Disk {
     #[default]
     Works,
-    /// It has hung lately.
+    /// It has hung lately, or was slow.
     Doubtful,
     /// It does nothing.
     Hangs,
@@ -35,10 +40,24 @@ pub(super) struct Room {
     doubts: Cell<u32>,
     disk: Cell<Disk>,
     hung_at: Cell<Option<Mono>>,
+    /// When the slow writes of late began, and when each was last seen.
+    slow: RefCell<VecDeque<(Mono, Mono)>>,
     told: Cell<(Disk, bool)>,
 }
 
 impl Room {
+    /// Whether the disk is slow, which is busy with a write for so long now.
+    fn is_slow(&self, now: Mono, writing_for: Duration) -> bool {
+        let mut slow = self.slow.borrow_mut();
+        slow.retain(|(_, seen)| now.since(*seen) < SLOW_WITHIN);
+        if writing_for > SLOW_WRITE {
+            let began = Mono(now.0.saturating_sub(writing_for.as_nanos() as u64));
+            slow.pop_back_if(|(known, _)| began.since(*known) < SLOW_WRITE);
+            slow.push_back((began, now));
+        }
+        slow.iter().map(|(began, seen)| seen.since(*began)).sum::<Duration>() > SLOW_FOR
+    }
+
     fn note(&self, is_full: bool) {
         let lacks = self.lacks.get();
         let doubts = if is_full == lacks { 0 } else { self.doubts.get() + 1 };
@@ -57,8 +76,9 @@ impl<H: Host> Shard<H> {
     /// To be called with every tick.
     pub(super) fn look_at_disk(&self) {
         let (now, hung_at) = (self.host.now(), &self.room.hung_at);
-        let hangs = self.log.journal().writing_for() > HANGS_AFTER;
-        if hangs {
+        let writing_for = self.log.journal().writing_for();
+        let hangs = writing_for > HANGS_AFTER;
+        if self.room.is_slow(now, writing_for) || hangs {
             hung_at.set(Some(now));
         }
         let is_doubtful = hung_at.get().is_some_and(|at| now.since(at) < DOUBTFUL_FOR);

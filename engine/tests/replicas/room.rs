@@ -89,3 +89,24 @@ fn whoever_has_no_quorum_still_comes_back_from_its_own_disk() {
         cluster.judge(&topic, &written).await;
     });
 }
+
+#[test]
+fn a_leader_whose_every_write_is_slow_hands_over_and_one_that_stumbles_once_does_not() {
+    some(10, |cluster| async move {
+        let topic = cluster.create_topic("orders", 1).await;
+        let producers = cluster.produce(&topic, 2);
+        let leader = cluster.leader(&topic, 0).await;
+        let (disk, shard) = (cluster.nodes[leader].machine.world(), cluster.wire.shard(leader).unwrap());
+        let partition = shard.partition(topic.partitions[0].group).unwrap();
+        disk.hang_disk(Duration::from_secs(1));
+        cluster.sleep(6_000, 6_001).await;
+        assert!(partition.is_serving());
+        for _ in 0..10 {
+            disk.hang_disk(Duration::from_millis(495));
+            cluster.sleep(499, 500).await;
+        }
+        assert!(!partition.is_serving(), "its producers still wait half a second for each ack");
+        let written = producers.finish().await;
+        cluster.judge(&topic, &written).await;
+    });
+}

@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, NODES};
 use crate::some;
 use flumen_engine::metadata::Topic;
+use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemHost;
 use flumen_log::GroupLog;
@@ -136,5 +137,18 @@ fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
         for node in 0..NODES {
             is_mended(&cluster, &topic, node).await;
         }
+    });
+}
+
+#[test]
+fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
+    some(5, |cluster| async move {
+        let topic = stored(&cluster).await;
+        let node = cluster.luck.draw(|luck| luck as usize % NODES);
+        rot(&cluster, &topic, node).await;
+        let shard = cluster.wire.shard(node).unwrap();
+        drop(shard.host().spawn(shard.clone().run_scrubber()));
+        cluster.sleep(8_000, 8_001).await;
+        assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].group).await).count(), 40);
     });
 }

@@ -101,7 +101,7 @@ impl Lane {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut batch = BatchBuilder::new(BATCH_BYTES, Compression::None)?;
         batch.append(UnixMillis(now.as_millis() as i64), None, Some(&VALUE), &[])?;
-        let dial = || RawConnection::connect(addr, Some(partition.shard));
+        let dial = || RawConnection::connect_following(addr, Some(partition.shard));
         Ok(Lane {
             group: partition.group,
             batch: batch.finish(),

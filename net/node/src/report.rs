@@ -46,6 +46,8 @@ pub struct ShardReport {
     pub journal_files_live: usize,
     /// Journal files that may be written over.
     pub journal_files_free: usize,
+    /// Committed records that its replicas have yet to fetch from others.
+    pub records_missing: u64,
     /// What was spread, checkpointed and deleted.
     pub log: LogStats,
     /// Users' records are refused for want of space.
@@ -116,6 +118,7 @@ async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
         standing: shard.view().is_cluster().then(|| shard.standing()),
         journal: journal.stats(),
         journal_files_live: journal.live_files(),
+        records_missing: shard.records_missing(),
         journal_files_free: journal.free_files(),
         log: log.stats(),
         is_full: log.is_full(),

@@ -62,6 +62,7 @@ impl<H: Host> Stalls<H> {
                 peers.connect(host, &opened.router, &stall.shard);
                 drop(host.spawn(stall.shard.clone().run_preferred()));
                 drop(host.spawn(stall.shard.clone().run_members()));
+                drop(host.spawn(stall.shard.clone().run_scrubber()));
             }
             opened.router.open(stall.shard.clone());
             opened.stalls.insert(id, stall);

@@ -136,6 +136,9 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
     }
     for shard in &shards {
         look_at_memory(scene, shard);
+        if shard.records_missing > 0 {
+            lacking.behind.push(format!("node {node} has {} records yet to fetch", shard.records_missing));
+        }
         if shard.journal_files_free < FREE_FILES_MIN {
             let (free, live) = (shard.journal_files_free, shard.journal_files_live);
             let shard = shard.shard;

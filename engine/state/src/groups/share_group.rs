@@ -52,15 +52,21 @@ pub struct ShareGroupDescription {
     pub stored: ShareGroup,
     /// Who is there.
     pub live: ConsumerGroupDescription,
+    /// The coordinator is so new that some may not have told it yet.
+    pub is_partial: bool,
 }
 
 impl ShareGroupDescription {
     /// What is durable, of a group that admins may move and delete.
     ///
     /// # Errors
-    /// [`Code::GroupNotEmpty`].
+    /// [`Code::GroupNotEmpty`], or [`Code::NotReady`] while it may not be.
     pub fn without_members(self) -> Result<ShareGroup> {
         match self.live.members.len() {
+            0 if self.is_partial => Err(Error::new(
+                Code::NotReady,
+                "the group's coordinator is new, and does not know yet who is in it: ask again in some seconds",
+            )),
             0 => Ok(self.stored),
             count => Err(Error::new(
                 Code::GroupNotEmpty,

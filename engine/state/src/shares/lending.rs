@@ -102,6 +102,8 @@ enum Slot {
         holder: Holder,
         since: Mono,
         until: Mono,
+        /// What a renewal gives.
+        lock: Duration,
         deliveries: u8,
     },
     /// This is on its way into the log.
@@ -238,7 +240,7 @@ impl Lending {
         }
         let (since, until) = (wanted.now.mono, wanted.now.mono.plus(rules.lock));
         for &Lent { first, end, deliveries } in &lent {
-            self.slots.insert(first..end, Slot::Lent { holder, since, until, deliveries });
+            self.slots.insert(first..end, Slot::Lent { holder, since, until, lock: rules.lock, deliveries });
             self.next = self.next.max(end);
         }
         lent
@@ -283,11 +285,11 @@ impl Lending {
             for (known, slot) in self.slots.overlapping(range) {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, verdict) {
-                    (Slot::Lent { holder, since, deliveries, .. }, Verdict::Renew)
+                    (Slot::Lent { holder, since, lock, deliveries, .. }, Verdict::Renew)
                         if holder.member == member =>
                     {
-                        let until = now.mono.plus(rules.lock).min(since.plus(HELD_MOST));
-                        renewed.push((part, Slot::Lent { holder, since, until, deliveries }));
+                        let until = now.mono.plus(lock).min(since.plus(HELD_MOST));
+                        renewed.push((part, Slot::Lent { holder, since, until, lock, deliveries }));
                     }
                     (Slot::Lent { holder, deliveries, .. }, _) if holder.member == member => {
                         fates.push((part, fate(*verdict, deliveries, rules, now.wall)));

@@ -58,8 +58,18 @@ impl RawConnection {
         shard: Option<ShardId>,
         settings: &Settings,
     ) -> Result<RawConnection> {
+        RawConnection::greet(addr, Connection::open(&settings.client_id, shard)?, settings)
+    }
+
+    /// Like [`RawConnection::connect`] in the newest version of the protocol, which has queues. The node passes nothing on then that
+    /// another one leads.
+    pub fn connect_following(addr: impl ToSocketAddrs, shard: Option<ShardId>) -> Result<RawConnection> {
+        let settings = Settings::default();
+        RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, &settings)
+    }
+
+    fn greet(addr: impl ToSocketAddrs, mut core: Connection, settings: &Settings) -> Result<RawConnection> {
         let mut stream = open_socket(addr, settings.connect_timeout)?;
-        let mut core = Connection::open(&settings.client_id, shard)?;
         set_timeout(&stream, Some(settings.connect_timeout))?;
         write_all(&mut stream, core.outgoing())?;
         let hello = loop {

@@ -129,12 +129,16 @@ impl<H: Host> Desk<H> {
         let partition = self.partition(group, None)?;
         let share = match manner {
             Manner::Native => &self.shard.owner_of(&partition)?,
-            Manner::Shared { share, .. } => share,
+            Manner::Shared { share, .. } => {
+                partition.note_terms(share);
+                share
+            }
         };
         self.shard.take(&partition, share, holder, appetite).await
     }
 
     pub(crate) async fn settle_lent(self: Rc<Self>, ask: SettleLent) -> Result<()> {
+        self.shard.wait_to_settle().await;
         let partition = self.partition(ask.group, None)?;
         let owner = self.shard.owner_of(&partition)?;
         self.shard.settle_lent(&partition, &owner.name, ask.member, &ask.ranges()).await

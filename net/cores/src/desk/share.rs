@@ -57,6 +57,7 @@ impl<H: Host> Desk<H> {
 
     pub(crate) async fn settle_shared(self: Rc<Self>, ask: SettleShared) -> Result<()> {
         let SettleShared { share, settle } = ask;
+        self.shard.wait_to_settle().await;
         let (partition, spoken) = (self.partition(settle.group, None)?, settle.ranges());
         self.shard.check_held(&partition, &share, settle.member, &spoken)?;
         self.shard.settle_lent(&partition, &share, settle.member, &spoken).await

@@ -172,7 +172,7 @@ structs! {
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }
-    ShareGroupDescription { stored live }
+    ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
     AlterShareGroup { group change }
     Error { code message }

@@ -239,6 +239,9 @@ fn limits() -> Vec<Key> {
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
              commit when it never had members; Kafka's offsets.retention.minutes."),
+        key!("limits" "scrub_every_ms", Duration, limits.scrub_every_ms,
+            "So often a node of a cluster reads all that it has stored, at 4 MiB/s a shard, and fetches what has rotted from \
+             the others; 0 never."),
         key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,
             "Idempotent producers remembered by a partition; the least recently used is forgotten beyond it."),
         key!("limits" "batch_bytes_max", Size, limits.batch_bytes_max,

@@ -129,6 +129,7 @@ mod tests {
             journal: Default::default(),
             journal_files_live: 0,
             journal_files_free: 0,
+            records_missing: 0,
             log: Default::default(),
             is_full: false,
             native: Default::default(),

@@ -2,12 +2,14 @@
 
 use crate::common::kafka::{name, text};
 use crate::rig::*;
+use flumen_io::mem::MemWorld;
 use flumen_kafka::messages::alter_share_group_offsets_request::*;
 use flumen_kafka::messages::describe_share_group_offsets_request::*;
 use flumen_kafka::messages::offset_commit_request::*;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
+const LOADING: i16 = 14;
 const NOT_EMPTY: i16 = 68;
 const NO_SUCH_GROUP: i16 = 69;
 
@@ -107,5 +109,16 @@ fn a_name_is_one_kind_of_group_until_it_is_deleted() {
         assert_eq!(member.beat(0).await.error_code, NO_SUCH_GROUP);
         assert_eq!((rig.delete("crew").await, member.beat(0).await.error_code), (0, 0));
         assert_eq!(rig.commit("crew").await, NO_SUCH_GROUP);
+    });
+}
+
+#[test]
+fn a_new_coordinator_deletes_no_group_before_its_members_could_have_told_it() {
+    let world = MemWorld::new();
+    in_world(&world, |rig| async move { assert_eq!(rig.member("crew").await.beat(0).await.error_code, 0) });
+    in_world(&world, |rig| async move {
+        assert_eq!(rig.delete("crew").await, LOADING);
+        rig.sleep_ms(10_000).await;
+        assert_eq!(rig.delete("crew").await, 0);
     });
 }

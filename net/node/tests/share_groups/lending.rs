@@ -11,6 +11,7 @@ use flumen_kafka::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, MetadataRequest, MetadataResponse,
 };
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 #[test]
 fn the_owner_begins_with_all_that_is_there_and_it_alone_deletes_or_writes_dead_letters() {
@@ -187,4 +188,24 @@ fn a_delayed_record_comes_when_its_time_is_there_or_the_delay_is_taken_away() {
         rig.set_topic(("queue.delay.ms", "0")).await;
         assert_eq!(member.take(9, 0).await, [(0, 4, 5, 1)]);
     });
+}
+
+#[test]
+fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without_a_letter() {
+    for late_us in (0..400).step_by(50) {
+        on_a_node(move |rig| async move {
+            rig.create(1, &[]).await;
+            let (mut one, mut other) = (rig.member(TOPIC).await, rig.member(TOPIC).await);
+            other.take(9, 0).await;
+            rig.produce(0, 1).await;
+            assert_eq!(one.take(9, 0).await, [(0, 0, 0, 1)]);
+            rig.set_topic(QUEUE[0]).await;
+            let reject = async {
+                rig.host.sleep(Duration::from_micros(late_us)).await;
+                one.say(0, 0, &[REJECT]).await
+            };
+            assert_eq!(join2(other.take(9, 0), reject).await.0, [(0, 0, 0, 1)], "{late_us} µs");
+            assert_eq!(rig.log_start().await, 0, "{late_us} µs");
+        });
+    }
 }

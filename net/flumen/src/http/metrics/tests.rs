@@ -34,6 +34,7 @@ fn shard(number: u16) -> ShardReport {
         journal: Stats { writes: 1, appends: 2, bytes: 8192, padding: 100, ..Stats::default() },
         journal_files_live: 3,
         journal_files_free: 5,
+        records_missing: 0,
         log: LogStats {
             spread_bytes: 11,
             checkpoints: 12,

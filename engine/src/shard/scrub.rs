@@ -1,0 +1,68 @@
+//! The scrubber reads all that a shard has stored, slowly and again and again. Nobody else reads a follower's records, nor old ones:
+//! their rot would be found when that copy is the last. What it finds is fetched back as when a reader meets it.
+
+use super::Shard;
+use crate::replicated::is_alone;
+use flumen_io::Host;
+use flumen_model::limits::SCRUB_BYTES_PER_SECOND;
+use flumen_model::{GroupId, Offset};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The first pass begins after this part of the time between two: a node that is often started again is scrubbed too.
+const FIRST_AFTER_PART: u32 = 1_000;
+/// The least pause behind a piece, however small.
+const PAUSE_LEAST: Duration = Duration::from_millis(10);
+/// A replica that is being mended or filled is looked at again so often, and so many times in a row; then it waits for the next pass.
+const AGAIN: Duration = Duration::from_secs(1);
+const TRIES_MAX: u32 = 10;
+
+impl<H: Host> Shard<H> {
+    /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
+    pub async fn run_scrubber(self: Rc<Self>) {
+        let every = Duration::from_millis(self.limits.scrub_every_ms);
+        let (mut pause, mut since) = (every / FIRST_AFTER_PART, self.host.now());
+        while !every.is_zero() && !self.closing.get() {
+            self.host.sleep(AGAIN).await;
+            if self.host.now().since(since) < pause {
+                continue;
+            }
+            (pause, since) = (every, self.host.now());
+            // Damage in the only copy would make it read-only, and nothing could be done about it.
+            let replicated = self.partitions().into_iter().filter(|one| !is_alone(&one.log));
+            let mut ends: Vec<_> = replicated.map(|one| (one.group(), one.high_watermark())).collect();
+            // Passes that are cut short leave out others each time.
+            let first = self.host.entropy() as usize % ends.len().max(1);
+            ends.rotate_left(first);
+            let mut bytes = 0;
+            for (group, end) in ends {
+                bytes += self.scrub(group, end).await;
+            }
+            tracing::info!(shard = self.id.0, bytes, "stored records were read and checked");
+        }
+    }
+
+    /// Reads a partition up to an offset, and says how many bytes that were.
+    async fn scrub(self: &Rc<Self>, group: GroupId, end: Offset) -> u64 {
+        let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
+        while let Ok(from) = self.partition(group).map(|partition| partition.log_start().max(next))
+            && from < end
+            && tries < TRIES_MAX
+            && !self.closing.get()
+        {
+            let pause = match self.records(group, (from, end)).await {
+                Ok(read) => {
+                    let piece: u64 = read.runs.iter().map(|run| run.len() as u64).sum();
+                    (next, tries, bytes) = (read.end, 0, bytes + piece);
+                    Duration::from_micros(piece * 1_000_000 / SCRUB_BYTES_PER_SECOND)
+                }
+                Err(_) => {
+                    tries += 1;
+                    AGAIN
+                }
+            };
+            self.host.sleep(pause.max(PAUSE_LEAST)).await;
+        }
+        bytes
+    }
+}
