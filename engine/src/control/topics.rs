@@ -57,7 +57,7 @@ impl<H: Host> Shard<H> {
     /// Looks at the name before anything else that a creation says, as Kafka does: whoever creates a topic that is there
     /// is told so, whatever settings it would have had.
     fn check_new(&self, name: &str) -> Result<()> {
-        match self.topic(name) {
+        match self.current_topic(name) {
             Ok(_) => Err(topic_exists(name)),
             Err(error) if error.code == Code::UnknownTopic => check_not_reserved(name),
             Err(error) => Err(error),
@@ -95,7 +95,7 @@ impl<H: Host> Shard<H> {
     /// An unknown topic, a number that is not above what it has, or a limit reached.
     pub async fn grow_topic(&self, name: &str, partitions: u32, rehearse: bool) -> Result<()> {
         let command = Command::AddPartitions {
-            topic: self.topic(name)?.id,
+            topic: self.current_topic(name)?.id,
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
         };
@@ -125,6 +125,13 @@ impl<H: Host> Shard<H> {
         })
     }
 
+    /// As [`Shard::topic`], for a change. Only the leader may say that a topic is there or is not: another node may not have
+    /// heard yet of what was acked.
+    fn current_topic(&self, name: &str) -> Result<Arc<Topic>> {
+        self.control_or_refuse()?.metadata.check_serving()?;
+        self.topic(name)
+    }
+
     /// Changes a topic's settings; an empty value is the default again.
     ///
     /// # Errors
@@ -134,7 +141,7 @@ impl<H: Host> Shard<H> {
         name: &str,
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Arc<Topic>> {
-        let topic = self.topic(name)?;
+        let topic = self.current_topic(name)?;
         let new = whole(&topic.name, topic.settings.altered(pairs)?)?;
         let command = Command::AlterTopic(AlterTopic::between(topic.id, &topic.settings, &new));
         match self.change(&command).await? {
@@ -155,7 +162,7 @@ impl<H: Host> Shard<H> {
         replace: bool,
         rehearse: bool,
     ) -> Result<()> {
-        let topic = self.topic(name)?;
+        let topic = self.current_topic(name)?;
         let old = if replace { &TopicSettings::default() } else { &topic.settings };
         let new = whole(&topic.name, old.changed(&self.topic_defaults, changes)?)?;
         if !rehearse {
@@ -170,7 +177,7 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// An unknown topic.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
-        let topic = self.topic(name)?.id;
+        let topic = self.current_topic(name)?.id;
         self.change(&Command::DeleteTopic { topic }).await?;
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.
