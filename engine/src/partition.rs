@@ -25,8 +25,8 @@ use flumen_model::{
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use sharing::Sharing;
-use slab::Slab;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use waiting::{Waiting, lost_leadership, not_leader};
 
@@ -53,6 +53,9 @@ pub(crate) fn log_start_of(group: GroupId, entry: &Entry) -> Option<Offset> {
 /// That somebody is told about a partition. It ends with [`Partition::unwatch`], not by itself.
 #[must_use = "a partition goes on telling its watchers until it is told to stop"]
 pub struct Watch(usize);
+
+/// A watcher, and the key under which it knows the partition.
+type Watching = (Rc<dyn Watcher>, u64);
 
 /// One partition.
 pub struct Partition<H: Host> {
@@ -81,7 +84,8 @@ pub struct Partition<H: Host> {
     recent: RefCell<Recent>,
     /// The group's replicas, and where they live.
     replicas: RefCell<Replicas>,
-    watchers: RefCell<Slab<(Rc<dyn Watcher>, u64)>>,
+    /// Oldest first: of workers that compete for a record, the one that has waited longest gets it.
+    watchers: RefCell<BTreeMap<usize, Watching>>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) rests: Cell<bool>,
     told: Cell<(ReplicaId, Term)>,
@@ -403,7 +407,7 @@ impl<H: Host> Partition<H> {
     }
 
     fn wake_watchers(&self) {
-        for (_, (watcher, key)) in self.watchers.borrow().iter() {
+        for (watcher, key) in self.watchers.borrow().values() {
             watcher.moved(*key);
         }
     }
@@ -425,12 +429,15 @@ impl<H: Host> Partition<H> {
     /// Tells a watcher, under its own key, whenever there may be more to read; until [`Partition::unwatch`] is called
     /// with what this gives.
     pub fn watch(&self, watcher: Rc<dyn Watcher>, key: u64) -> Watch {
-        Watch(self.watchers.borrow_mut().insert((watcher, key)))
+        let mut watchers = self.watchers.borrow_mut();
+        let place = watchers.last_key_value().map_or(0, |(last, _)| last + 1);
+        watchers.insert(place, (watcher, key));
+        Watch(place)
     }
 
     /// Ends a [`Partition::watch`], however many others there are.
     pub fn unwatch(&self, watch: Watch) {
-        let watcher = self.watchers.borrow_mut().try_remove(watch.0);
+        let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
 }
