@@ -55,6 +55,12 @@ impl<H: Host> Shard<H> {
         }
     }
 
+    /// While this stays the same, so does [`Shard::taken`].
+    pub fn taken_version(&self) -> Option<(u64, u64)> {
+        let control = self.control().filter(|control| control.positions.is_serving())?;
+        Some((control.positions.log.state().start.index.0, control.metadata.with(Metadata::view).version()))
+    }
+
     /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
     pub fn taken(&self) -> Vec<(GroupId, Offset)> {
         let Some(control) = self.control().filter(|control| control.positions.is_serving()) else {

@@ -25,18 +25,24 @@ pub(crate) async fn run_queues<H: Host>(
     handle: Arc<Handle>,
 ) {
     let mut done: BTreeMap<GroupId, Offset> = BTreeMap::new();
+    // Of which everything is done.
+    let mut finished = None;
     while !handle.is_stopped() {
         host.sleep(LOOK_EVERY).await;
-        let (taken, view) = (control.taken(), control.view());
+        let version = control.taken_version();
+        if finished == Some(version) {
+            continue;
+        }
+        let (mut taken, view) = (control.taken(), control.view());
         // Another node coordinates the groups, or nobody uses queues.
         if taken.is_empty() {
             done.clear();
-            continue;
         }
+        taken.retain(|(group, to)| done.get(group) != Some(to));
+        finished = taken.is_empty().then_some(version);
         let mut by_place: BTreeMap<(NodeId, ShardId), Taken> = BTreeMap::new();
         for (group, to) in taken {
-            let leader = router.place_of(&view, group);
-            if let Some(place) = leader.filter(|_| done.get(&group) != Some(&to)) {
+            if let Some(place) = router.place_of(&view, group) {
                 by_place.entry(place).or_default().push((group, Some(to)));
             }
         }
