@@ -57,6 +57,8 @@ pub enum Report {
         /// The shard.
         shard: ShardId,
     },
+    /// It wants something committed.
+    Wishes(Box<Command>),
     /// A deleted topic's files are gone from it.
     Purged {
         /// The shard.
@@ -348,6 +350,7 @@ impl<H: Host> Shard<H> {
                 *control.refused.borrow_mut() = Some(error);
                 control.changed.notify_all();
             }
+            Report::Wishes(command) => drop(control.wishes.try_push(*command)),
             Report::Purged { shard, topic } => {
                 // If the node ends before, the tombstone stays: the shard is asked again after the next start.
                 let _ = control.wishes.try_push(Command::PurgeDone { topic, node: self.node, shard });
@@ -391,6 +394,9 @@ impl<H: Host> Shard<H> {
             if !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
                 drop(self.host.spawn(async move { this.clean_up().await }));
+                let say = report.clone();
+                let wish = move |command| say(Report::Wishes(Box::new(command)));
+                drop(self.host.spawn(self.clone().renew_damaged(wish)));
                 let (this, report) = (self.clone(), report.clone());
                 let tell = move || report(Report::Refilled { shard });
                 drop(self.host.spawn(async move { this.tell_when_refilled(tell).await }));

@@ -15,6 +15,7 @@ mod members;
 mod packed;
 mod prefer;
 mod read;
+mod renew;
 mod replicate;
 mod room;
 mod scrub;

@@ -190,6 +190,8 @@ pub struct ShardLog<H: Host> {
     reshaped: RefCell<BTreeSet<GroupId>>,
     /// The directory is known to be a cluster member's.
     pub(crate) is_member: Cell<bool>,
+    /// The newest removal of a group, until it is durable.
+    removal: Cell<Option<Ticket>>,
     stats: Cell<LogStats>,
     checkpoint_sequence: Cell<u64>,
 }
@@ -225,6 +227,7 @@ impl<H: Host> ShardLog<H> {
             awaits_commits: Cell::new(false),
             reshaped: RefCell::default(),
             is_member: Cell::new(false),
+            removal: Cell::new(None),
             stats: Cell::default(),
             checkpoint_sequence: Cell::new(sequence),
         })
@@ -424,6 +427,7 @@ impl<H: Host> ShardLog<H> {
                 self.on_durable(&durable, &*events, &mut readys);
                 events.durable(&readys);
                 readys.clear();
+                self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
                 self.room.notify_all();
             })
             .await
@@ -501,7 +505,8 @@ impl<H: Host> ShardLog<H> {
             tracing::debug!(group = group.0, cached, "group forgotten");
             if self.is_member.get() {
                 // Else what is left of it would look like a lost replica when the group comes back.
-                self.journal.append_lazy([frames::of_reset(group, self.next_checkpoint())]);
+                let ticket = self.journal.append_lazy([frames::of_reset(group, self.next_checkpoint())]);
+                self.removal.set(Some(ticket));
             }
         }
         self.checkpoint_wake.notify_all();
@@ -514,10 +519,15 @@ impl<H: Host> ShardLog<H> {
         self.space.note(segment::delete_all(&self.host, &self.open_files, &topic, &trash).await)
     }
 
-    /// As [`ShardLog::delete_topic`], with the files of one partition: before its group comes back as another replica.
-    pub async fn delete_partition(&self, topic: TopicId, partition: PartitionNumber) -> Result<()> {
+    /// Moves a partition's files into the trash, durably, before its group comes back as another replica; and says whether it had
+    /// any. Waits until the journal says for good that the replica before is removed, or a start would miss them.
+    pub async fn discard_partition(&self, topic: TopicId, partition: PartitionNumber) -> Result<bool> {
+        while self.removal.get().is_some() {
+            self.room.notified().await;
+        }
         let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
-        self.space.note(segment::delete_all(&self.host, &self.open_files, &partition, &trash).await)
+        let moved = segment::move_to_trash(&self.host, &self.open_files, &partition, &trash).await;
+        self.space.note(moved).map(|doomed| doomed.is_some())
     }
 
     /// The topics that have files here.

@@ -3,16 +3,17 @@
 
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
-use crate::metadata::{MetadataView, Replicas};
+use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Machine, Partition};
 use crate::replicated::is_alone;
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_log::GroupLog;
+use flumen_log::recovery::Lost;
 use flumen_model::topic::TopicSettings;
 use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
 use flumen_replication::{Conf, Config, Driver, Index, Point, ReplicaId, Restored, Term};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,14 +40,23 @@ fn is_led_elsewhere<H: Host>(partition: &Partition<H>) -> bool {
 }
 
 /// A group to make.
-struct Birth {
-    group: GroupId,
-    topic: TopicId,
-    number: PartitionNumber,
+pub(super) struct Birth {
+    pub(super) group: GroupId,
+    pub(super) topic: TopicId,
+    pub(super) number: PartitionNumber,
     replica: ReplicaId,
     replicas: Replicas,
     settings: Rc<TopicSettings>,
     start: Point,
+    /// What is known of it, if it was here once.
+    lost: Option<Lost>,
+}
+
+impl Birth {
+    /// Whether it is a new replica of a group that others have.
+    pub(super) fn joins(&self) -> bool {
+        self.start == Point::default() && self.lost.is_none()
+    }
 }
 
 impl<H: Host> Shard<H> {
@@ -58,46 +68,75 @@ impl<H: Host> Shard<H> {
     /// a group that its metadata have yet to make: their newest part is lost, and ids would be given twice.
     pub async fn follow(self: &Rc<Self>, view: MetadataView) -> Result<()> {
         self.take_on_finalized(&view).await?;
-        let mut settings: BTreeMap<TopicId, Rc<TopicSettings>> = BTreeMap::new();
-        let mut wanted = BTreeSet::new();
-        let mut fresh = Vec::new();
-        for (topic, partition, replica) in view.partitions_of(self.node, self.id) {
-            let settings =
-                settings.entry(topic.id).or_insert_with(|| Rc::new(self.settings_of(topic))).clone();
-            let (group, number) = (partition.group, partition.number);
-            wanted.insert(group);
-            if self.strangers.borrow().contains(&group) {
-                continue;
+        // Only what has changed is looked at: else many topics would take the square of their number to make.
+        let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
+        view.topics_unlike(&before).for_each(|topic| self.follow_topic(topic, &mut wanted, &mut fresh));
+        let mut gone = match self.has_view.get() {
+            true => {
+                let placed = before.topics_unlike(&view).flat_map(|topic| &topic.partitions);
+                placed.filter_map(|one| self.partitions.borrow().get(&one.group).cloned()).collect()
             }
-            match self.partitions.borrow().get(&group) {
-                Some(known) => {
-                    known.set_settings(settings);
-                    known.set_replicas(partition.replicas.clone());
-                }
-                None => {
-                    let (topic, replica, replicas) = (topic.id, replica.id, partition.replicas.clone());
-                    let start = match partition.born.ids().any(|first| first == replica) {
-                        true => birth_point(partition.born.ids(), partition.leader_epoch_base),
-                        false => Point::default(),
-                    };
-                    fresh.push(Birth { group, topic, number, replica, replicas, settings, start });
-                }
-            }
-        }
-        let mut gone = self.partitions();
+            false => self.partitions(),
+        };
         gone.retain(|one| !(wanted.contains(&one.group()) || self.strangers.borrow().contains(&one.group())));
         let strangers: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.group())).collect();
         self.keep_strangers(&strangers, view.is_cluster())?;
         *self.view.borrow_mut() = view;
-        gone.iter().for_each(|partition| self.let_go(partition));
+        for partition in gone {
+            self.let_go(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
+            self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
+        }
         // What comes after a loss is told by the ids of the replicas that were born before.
         fresh.sort_unstable_by_key(|birth| birth.replica);
+        self.make_way(&fresh).await?;
         self.create_all(fresh).await?;
-        if !self.has_view.replace(true) {
-            self.learn_times();
+        if self.has_view.replace(true) {
+            return Ok(());
         }
+        self.learn_times();
         // Recovered partitions too: until one leads in its own term, acked records may not be readable yet.
         self.wait_led(&self.partitions(), self.host.now()).await
+    }
+
+    /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
+    fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<GroupId>, fresh: &mut Vec<Birth>) {
+        let settings = Rc::new(self.settings_of(topic));
+        for partition in &topic.partitions {
+            let Some(replica) = partition.on(self.node).filter(|replica| replica.shard == self.id) else {
+                continue;
+            };
+            let (group, number, replica) = (partition.group, partition.number, replica.id);
+            wanted.insert(group);
+            if self.strangers.borrow().contains(&group) {
+                continue;
+            }
+            let (settings, replicas) = (settings.clone(), partition.replicas.clone());
+            match self.partitions.borrow().get(&group) {
+                Some(known) if known.log.state().replica >= replica || replicas.len() == 1 => {
+                    known.set_settings(settings);
+                    known.set_replicas(replicas);
+                }
+                known => {
+                    let start = match partition.born.ids().any(|first| first == replica) {
+                        true => birth_point(partition.born.ids(), partition.leader_epoch_base),
+                        false => Point::default(),
+                    };
+                    // The traces of a group that is here are those of the replica before.
+                    let lost =
+                        self.traces.lost(group, replica, !self.has_view.get()).filter(|_| known.is_none());
+                    fresh.push(Birth {
+                        group,
+                        topic: topic.id,
+                        number,
+                        replica,
+                        replicas,
+                        settings,
+                        start,
+                        lost,
+                    });
+                }
+            }
+        }
     }
 
     /// Groups that the metadata do not place here and never deleted: a node that is alone has lost a part of its metadata. In a
@@ -166,7 +205,7 @@ impl<H: Host> Shard<H> {
     fn create(&self, birth: &Birth) -> Rc<Partition<H>> {
         let Birth { group, topic, number, replica, .. } = *birth;
         let start = birth.start.clone();
-        let (log, driver) = match self.traces.lost(group, replica, !self.has_view.get()) {
+        let (log, driver) = match birth.lost {
             None => {
                 let (log, driver) = self.birth(group, topic, number, replica, start);
                 (log, Some(driver))
@@ -249,13 +288,12 @@ impl<H: Host> Shard<H> {
         self.log.checkpoint(&partition.log, self).await
     }
 
-    fn let_go(&self, partition: &Rc<Partition<H>>) {
+    pub(super) fn let_go(&self, partition: &Partition<H>, why: &Error) {
         self.partitions.borrow_mut().remove(&partition.group());
         self.log.remove_group(partition.group());
         self.copies.forget(partition.group());
         self.forget_time(partition.group());
         self.news.add(Leadership { group: partition.group(), leader: None, epoch: 0 });
-        partition.close(&Error::new(Code::UnknownTopic, "the topic was deleted"));
-        self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
+        partition.close(why);
     }
 }

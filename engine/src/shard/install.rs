@@ -39,6 +39,8 @@ pub(crate) struct Copies {
     installed: Cell<u64>,
     /// Groups without all of their records.
     pub(super) lacking: RefCell<BTreeSet<GroupId>>,
+    /// Groups whose replica here is damaged, and has lately heard from a leader.
+    pub(super) led_elsewhere: RefCell<BTreeSet<GroupId>>,
     /// The one that is being filled, or was last; and whether one is.
     pub(super) filled: Cell<(GroupId, bool)>,
 }

@@ -42,9 +42,12 @@ impl<H: Host> Shard<H> {
                 if bytes > 0 {
                     self.take_readys(replica, driver);
                 }
-            } else if let Some(term) = leads_in.filter(|term| (from, *term) != replica.told().get()) {
+            } else if let Some(term) = leads_in {
                 // A damaged replica takes nothing, and still knows who leads.
-                self.tell(replica, (from, term));
+                self.copies.led_elsewhere.borrow_mut().insert(group);
+                if (from, term) != replica.told().get() {
+                    self.tell(replica, (from, term));
+                }
             }
             self.settle(replica, false);
             self.mark(replica);

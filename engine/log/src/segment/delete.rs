@@ -83,8 +83,21 @@ pub(crate) async fn list<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path) ->
 /// then removes it at a gentle pace. A missing directory is fine: so it may be repeated. What a crash leaves in
 /// the trash, [`empty_trash`] removes.
 pub async fn delete_all<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path, trash: &Path) -> Result<()> {
+    match move_to_trash(host, files, dir, trash).await? {
+        Some(doomed) => remove_tree(host, files, &doomed).await,
+        None => Ok(()),
+    }
+}
+
+/// The first half of [`delete_all`]. Returns where the directory is now, if there was one.
+pub async fn move_to_trash<H: Host>(
+    host: &H,
+    files: &OpenFiles<H>,
+    dir: &Path,
+    trash: &Path,
+) -> Result<Option<PathBuf>> {
     match files.insist(host, || host.path_kind(dir)).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(write_failed(dir, "look at", &error)),
         Ok(_) => {}
     }
@@ -94,14 +107,14 @@ pub async fn delete_all<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path, tra
     let doomed = trash.join(format!("{name}-{:016x}", host.entropy()));
     match files.insist(host, || host.rename(dir, &doomed)).await {
         // Somebody else deletes it at the same time, and has been faster.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         moved => moved.map_err(|error| write_failed(dir, "move to the trash", &error))?,
     }
     for changed in [Some(trash), dir.parent(), trash.parent()].into_iter().flatten() {
         let flushed = files.sync_dir(host, changed).await;
         flushed.map_err(|error| write_failed(changed, "make durable", &error))?;
     }
-    remove_tree(host, files, &doomed).await
+    Ok(Some(doomed))
 }
 
 /// Removes what deletions that a crash cut short have left in the trash. For boot: the trash is made here, while

@@ -40,7 +40,7 @@ mod tests;
 
 pub use budget::ReadBudget;
 pub(crate) use delete::list;
-pub use delete::{delete_all, empty_trash};
+pub use delete::{delete_all, empty_trash, move_to_trash};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
 pub use index_file::fuzz_index;

@@ -25,6 +25,8 @@ pub enum Feature {
     ShareGroups = 16,
     /// Queues with a delay. Finalized like queues.
     Delays = 32,
+    /// Replicas that take the place of damaged ones. Finalized like queues.
+    RenewedReplicas = 64,
 }
 
 /// What every release reads that can be a member of a cluster: nodes need not tell each other of it.
@@ -32,8 +34,11 @@ pub const FEATURES_OF_MEMBERS: u64 =
     Feature::LargeBatches as u64 | Feature::SettingsAsText as u64 | Feature::Cluster as u64;
 
 /// Feature bits that this build knows.
-pub const FEATURES_KNOWN: u64 =
-    FEATURES_OF_MEMBERS | Feature::Queues as u64 | Feature::ShareGroups as u64 | Feature::Delays as u64;
+pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
+    | Feature::Queues as u64
+    | Feature::ShareGroups as u64
+    | Feature::Delays as u64
+    | Feature::RenewedReplicas as u64;
 
 /// How long a core waits for another that writes the superblock.
 const TURN_EVERY: Duration = Duration::from_millis(1);
@@ -41,7 +46,7 @@ const TURN_EVERY: Duration = Duration::from_millis(1);
 impl Feature {
     /// Those of some bits that a cluster finalizes, and that this build knows.
     pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
-        [Feature::Queues, Feature::ShareGroups, Feature::Delays]
+        [Feature::Queues, Feature::ShareGroups, Feature::Delays, Feature::RenewedReplicas]
             .into_iter()
             .filter(move |feature| bits & *feature as u64 != 0)
     }
@@ -55,6 +60,7 @@ impl Feature {
             Feature::Queues => "queues",
             Feature::ShareGroups => "share groups",
             Feature::Delays => "delays of queues",
+            Feature::RenewedReplicas => "renewed replicas",
         }
     }
 }

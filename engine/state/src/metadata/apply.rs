@@ -42,6 +42,7 @@ impl Metadata {
             Command::SetAway { node, away } => self.set_away(*node, *away),
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::Refilled { node, directory } => self.refilled(*node, *directory),
+            Command::RenewReplica { group, replica } => self.renew_replica(*group, *replica),
         }
     }
 

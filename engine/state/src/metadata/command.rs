@@ -84,6 +84,13 @@ pub enum Command {
         /// The directory.
         directory: Uuid,
     },
+    /// A new replica takes the place of one whose log is damaged, on the same shard. Repeating it changes nothing.
+    RenewReplica {
+        /// Its partition.
+        group: GroupId,
+        /// The damaged one.
+        replica: ReplicaId,
+    },
 }
 
 /// The birth of the metadata.
@@ -250,6 +257,10 @@ impl Command {
                 out.put_u8((*away).into());
             }
             Command::ReplaceNode(member) => put_member(&mut out, member),
+            Command::RenewReplica { group, replica } => {
+                out.put_u64_le(group.0);
+                out.put_u64_le(replica.0);
+            }
             Command::Refilled { node, directory } => {
                 out.put_u32_le(node.0);
                 out.put_slice(directory.as_bytes());
@@ -291,6 +302,9 @@ impl Command {
             (11, 1) => Command::SetAway { node: NodeId(reader.u32()?), away: read_flag(&mut reader)? },
             (12, 1) => Command::ReplaceNode(read_member(&mut reader)?),
             (13, 1) => Command::Refilled { node: NodeId(reader.u32()?), directory: reader.uuid()? },
+            (14, 1) => {
+                Command::RenewReplica { group: GroupId(reader.u64()?), replica: ReplicaId(reader.u64()?) }
+            }
             _ => return Err(reader.unsupported(kind, version)),
         };
         if command.version() != version {
@@ -326,6 +340,7 @@ impl Command {
             Command::SetAway { .. } => 11,
             Command::ReplaceNode(_) => 12,
             Command::Refilled { .. } => 13,
+            Command::RenewReplica { .. } => 14,
         }
     }
 }

@@ -85,6 +85,14 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         self.pages.iter().flat_map(|page| page.iter()).map(|(key, value)| (key, value))
     }
 
+    /// The entries of the pages that it does not share with another copy: all that differ are among them.
+    pub(super) fn unshared(&self, other: &Paged<K, V>) -> impl Iterator<Item = &(K, V)> {
+        let is_shared = |page: &Arc<Vec<(K, V)>>| {
+            other.pages.get(other.page_of(&page[0].0)).is_some_and(|theirs| Arc::ptr_eq(page, theirs))
+        };
+        self.pages.iter().filter(move |page| !is_shared(page)).flat_map(|page| page.iter())
+    }
+
     /// The page where a key is or belongs; 0 when there is none.
     fn page_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where

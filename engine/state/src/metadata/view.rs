@@ -166,6 +166,12 @@ impl MetadataView {
         self.tables.names.iter().filter_map(|(_, &id)| self.topic_by_id(id))
     }
 
+    /// The topics that another view lacks, or may have in another form. Costs little where one view came of the other.
+    pub fn topics_unlike(&self, other: &MetadataView) -> impl Iterator<Item = &Arc<Topic>> {
+        let topics = self.tables.topics.unshared(&other.tables.topics).map(|(_, topic)| topic);
+        topics.filter(|topic| !other.topic_by_id(topic.id).is_some_and(|theirs| Arc::ptr_eq(topic, theirs)))
+    }
+
     /// All partitions with a replica on a node's shard, by group, each with its topic and that replica. Looks through all
     /// groups: for boot and listings.
     pub fn partitions_of(

@@ -145,3 +145,68 @@ fn a_new_disk_waits_for_the_others_and_begins_nothing_of_its_own() {
         assert_eq!(nodes.read("orders", 0).await.1, ["kept"]);
     });
 }
+
+impl Nodes {
+    /// Flips a bit wherever the journals of a node have a text.
+    fn damage_journals(&self, node: usize, text: &str) {
+        let disk = self.machine(node).world();
+        let journals =
+            disk.files().into_iter().filter(|(path, _)| path.to_string_lossy().contains("/journal/"));
+        let places = journals.filter_map(|(path, size)| {
+            let bytes = disk.read_range(&path, 0..size).unwrap();
+            Some((bytes.windows(text.len()).position(|there| there == text.as_bytes())?, path))
+        });
+        assert!(places.map(|(at, path)| disk.corrupt(&path, at as u64, 1).unwrap()).count() > 0);
+    }
+}
+
+#[test]
+fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
+    each(3, |nodes| async move {
+        nodes.create("orders", 1, -1).await;
+        let mut written = Vec::new();
+        for node in 0..3 {
+            for value in ["before", "rotten", "behind"].map(|word| format!("{word}-{node}")) {
+                nodes.host.sleep(ms(500)).await;
+                nodes.produce("orders", 0, &value).await;
+                written.push(value);
+            }
+            nodes.wait_equal().await;
+            nodes.kill(node);
+            nodes.damage_journals(node, &format!("rotten-{node}"));
+            nodes.start(node);
+            // It ends once more: before, while or after it is made anew.
+            nodes.host.sleep(ms(4_900 + nodes.host.entropy() % 1_500)).await;
+            nodes.kill(node);
+            nodes.start(node);
+            nodes.host.sleep(WHOLE_AFTER).await;
+            nodes.wait_equal().await;
+        }
+        let (_, mut values) = nodes.read("orders", 0).await;
+        values.dedup();
+        assert_eq!(values, written, "none of the first three replicas is left");
+    });
+}
+
+#[test]
+fn damaged_replicas_stay_while_the_others_are_no_majority() {
+    each(1, |nodes| async move {
+        nodes.create("orders", 1, -1).await;
+        for value in ["before", "rotten", "behind"] {
+            nodes.host.sleep(ms(500)).await;
+            nodes.produce("orders", 0, value).await;
+        }
+        nodes.wait_equal().await;
+        let leader = nodes.read("orders", 0).await.0;
+        let followers = [(leader + 1) % 3, (leader + 2) % 3];
+        for node in followers {
+            nodes.kill(node);
+            nodes.damage_journals(node, "rotten");
+            nodes.start(node);
+        }
+        nodes.host.sleep(WHOLE_AFTER).await;
+        for node in followers {
+            assert_eq!(nodes.ends(node).await.into_values().map(|end| end.0).sum::<u64>(), 1);
+        }
+    });
+}

@@ -195,10 +195,9 @@ impl History {
         self.models.remove(&log.group());
         self.begin();
         self.log.remove_group(log.group());
-        self.host.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
         log.segments().expect("a partition").retire().await;
         let number = log.state().partition;
-        self.log.delete_partition(TOPIC, number).await.expect("deletes");
+        self.log.discard_partition(TOPIC, number).await.expect("deletes");
     }
 
     async fn step(&mut self, chance: &mut Chance) {

@@ -1,10 +1,11 @@
 //! Another directory takes a node's number over, because its disk is lost. Whatever votes or has records there from now on is
-//! another replica: the lost ones are never asked again, and the new ones begin with what the others have.
+//! another replica: the lost ones are never asked again, and the new ones begin with what the others have. So it is with
+//! a single replica whose log is damaged.
 
 use super::{Metadata, Outcome, ids_used_up, invalid};
 use crate::metadata::node::{Member, Node};
 use crate::metadata::topic::{FirstReplicas, Partition, Topic};
-use flumen_model::{Code, Error, NodeId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -57,6 +58,28 @@ impl Metadata {
         let is_lacking = node.is_lacking && node.directory != directory;
         let node = Node { is_lacking, ..node.clone() };
         Ok(self.put_node(node))
+    }
+
+    pub(super) fn renew_replica(&mut self, group: GroupId, id: ReplicaId) -> Result<Outcome> {
+        let view = self.view();
+        let Some((topic, partition)) = view.partition(group) else { return Ok(Outcome::Unchanged) };
+        let (mut topic, number) = (Topic::clone(topic), partition.number.0 as usize);
+        let Some(replica) = topic.partitions[number].replicas.iter_mut().find(|one| one.id == id) else {
+            return Ok(Outcome::Unchanged);
+        };
+        if partition.replicas.len() == 1 {
+            return Err(invalid("nobody else has what a partition's only replica has: see `flumen repair`"));
+        }
+        if let Some(other) = view.nodes().iter().find(|node| node.is_lacking && node.id != replica.node) {
+            let message =
+                format!("node {} may still need what the damaged replica has: it goes after that", other.id);
+            return Err(Error::new(Code::Busy, message));
+        }
+        replica.id = ReplicaId(self.next_replica);
+        self.next_replica = self.next_replica.checked_add(1).ok_or_else(ids_used_up)?;
+        let topic = Arc::new(topic);
+        self.tables_mut().put(topic.clone());
+        Ok(Outcome::Topic(topic))
     }
 
     fn check_new_directory(&self, old: &Node, new: &Member) -> Result<()> {

@@ -51,6 +51,10 @@ fn clustered() -> Vec<(Command, &'static str)> {
             Command::Refilled { node: NodeId(3), directory: DIRECTORY },
             "0d00 0100 03000000 000000000000000000000000000000d1",
         ),
+        (
+            Command::RenewReplica { group: GroupId(17), replica: ReplicaId(18) },
+            "0e00 0100 1100000000000000 1200000000000000",
+        ),
     ]
 }
 
@@ -108,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[14, 0, 1, 0]).expect_err("kind 14").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[15, 0, 1, 0]).expect_err("kind 15").code, Code::Unsupported);
 }
 
 #[test]
