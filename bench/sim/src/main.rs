@@ -14,7 +14,7 @@ use flumen_sim::run::{Verdict, faults, quiet_panics, run};
 use flumen_sim::scenario::{SCENARIOS, Scenario};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -126,7 +126,9 @@ impl Args {
             return (first, last);
         }
         let fresh = fresh_seed();
-        println!("the first seed is {fresh}");
+        if !self.resume.as_deref().is_some_and(Path::exists) {
+            println!("the first seed is {fresh}");
+        }
         (fresh, fresh + last - first)
     }
 

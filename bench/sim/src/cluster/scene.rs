@@ -324,7 +324,9 @@ impl Scene {
     fn judge_disks(&self, acked: &Acked) {
         self.look_at_disks();
         let has = |site: &&Rc<Site>| {
-            self.book.disks.borrow_mut().has(site.number, site.machine.world(), acked.sequence)
+            // The ack may have been on its way when the disk went.
+            site.has_lost_disk_since(acked.since)
+                || self.book.disks.borrow_mut().has(site.number, site.machine.world(), acked.sequence)
         };
         if 2 * self.sites.iter().filter(has).count() <= REPLICAS {
             self.sites

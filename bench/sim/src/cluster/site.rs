@@ -45,8 +45,8 @@ pub(super) struct Site {
     excused: Cell<bool>,
     /// Bits of its disk have flipped.
     is_rotten: Cell<bool>,
-    /// It has got an empty disk.
-    has_new_disk: Cell<bool>,
+    /// When it last got an empty disk.
+    disk_lost_at: Cell<Option<u64>>,
     faults: RefCell<Faults>,
     slowness: Slowness,
     /// Since when nothing runs there.
@@ -161,7 +161,7 @@ impl Site {
             rests_until: Cell::new(0),
             excused: Cell::new(false),
             is_rotten: Cell::new(false),
-            has_new_disk: Cell::new(false),
+            disk_lost_at: Cell::new(None),
             faults: RefCell::default(),
             slowness: plan.slowness,
             silent_since: Cell::new(None),
@@ -230,13 +230,17 @@ impl Site {
 
     /// Its disk is lost, and an empty one takes its place.
     pub(super) fn replace_disk(&self, rests: Duration) {
-        self.has_new_disk.set(true);
+        self.disk_lost_at.set(Some(self.host.now().0));
         self.rest(rests);
         self.machine.replace_disk();
     }
 
     pub(super) fn has_new_disk(&self) -> bool {
-        self.has_new_disk.get()
+        self.has_lost_disk_since(0)
+    }
+
+    pub(super) fn has_lost_disk_since(&self, time: u64) -> bool {
+        self.disk_lost_at.get() >= Some(time)
     }
 
     /// Kills it, or takes its power, soon after a change of its disk, if it comes to that in this life.
