@@ -3,7 +3,7 @@
 
 use super::{CommitOffsets, CommittedOffset, FetchOffsets, Leave, LeaveGroup};
 use crate::control::Control;
-use crate::metadata::{Metadata, Topic};
+use crate::metadata::{Metadata, MetadataView, Topic};
 use crate::positions::{Position, Subscription};
 use crate::shard::Shard;
 use flumen_io::Host;
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Queues by name, and the version of the metadata that said so.
+/// Queues by name, and the metadata that said so.
 #[derive(Default)]
 pub(super) struct KnownQueues {
-    version: u64,
+    view: MetadataView,
     ids: BTreeMap<Box<str>, TopicId>,
 }
 
@@ -25,11 +25,12 @@ impl<H: Host> Shard<H> {
     pub(super) fn expel_owners(self: &Rc<Self>, control: &Control<H>) {
         let view = control.metadata.with(Metadata::view);
         let mut known = control.desk.queues.borrow_mut();
-        if std::mem::replace(&mut known.version, view.version()) == view.version() {
+        if known.view.version() == view.version() {
             return;
         }
+        let before = std::mem::replace(&mut known.view, view.clone());
         let mut expelled = false;
-        for queue in view.topics().filter(|topic| topic.settings.is_queue()) {
+        for queue in view.topics_unlike(&before).filter(|topic| topic.settings.is_queue()) {
             let name = queue.name.as_str();
             let since = control.positions.with(|positions| {
                 let generation = positions.subscription(name).and_then(Subscription::generation);

@@ -36,8 +36,7 @@ async fn main() -> Result<()> {
     match (verb.as_str(), &numbers[..]) {
         ("settle", &[workers, take, time]) => settle(addr, name, workers, take, seconds(time)).await,
         ("latency", &[time]) => latency(addr, name, seconds(time)),
-        ("idle", &[count]) => (0..count)
-            .try_for_each(|number| Lane::new(addr, &format!("{name}-{number}"), true)?.work().map(drop)),
+        ("idle", &[count]) => idle(addr, name, count),
         _ => panic!("see the head of queue_load.rs"),
     }
 }
@@ -162,4 +161,14 @@ fn latency(addr: &str, name: &str, time: Duration) -> Result<()> {
     });
     println!("{{{}}}", medians.collect::<Vec<_>>().join(", "));
     Ok(())
+}
+
+fn idle(addr: &str, name: &str, count: u32) -> Result<()> {
+    const AT_ONCE: u32 = 32;
+    let make = |number| Lane::new(addr, &format!("{name}-{number}"), true)?.work().map(drop);
+    std::thread::scope(|scope| {
+        let begin = |first| scope.spawn(move || (first..count).step_by(AT_ONCE as usize).try_for_each(make));
+        let makers: Vec<_> = (0..AT_ONCE).map(begin).collect();
+        makers.into_iter().try_for_each(|maker| maker.join().expect("it does not panic"))
+    })
 }

@@ -127,22 +127,9 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], b
     }
 }
 
-async fn conduct(scene: &Rc<Scene>) {
+/// Starts the clients that work all the time.
+fn begin_clients(scene: &Rc<Scene>) -> Vec<Rc<Progress>> {
     let host = &scene.host;
-    for site in &scene.sites {
-        drop(host.spawn(site.clone().keep_running(scene.clone())));
-    }
-    drop(host.spawn(look_at_disks(scene.clone())));
-    if !forms(scene).await {
-        return;
-    }
-    let queue = Queue::begin(scene).await;
-    if !scene.plan.apart.is_zero() {
-        scene.part_nodes();
-    }
-    if scene.plan.are_slow {
-        scene.sites.iter().for_each(|site| site.set_slow(true));
-    }
     let mut lines = Vec::new();
     for part in 0..scene.plan.partitions {
         for _ in 0..scene.plan.producers {
@@ -166,6 +153,26 @@ async fn conduct(scene: &Rc<Scene>) {
         drop(host.spawn(member.run()));
         lines.push(progress);
     }
+    lines
+}
+
+async fn conduct(scene: &Rc<Scene>) {
+    let host = &scene.host;
+    for site in &scene.sites {
+        drop(host.spawn(site.clone().keep_running(scene.clone())));
+    }
+    drop(host.spawn(look_at_disks(scene.clone())));
+    if !forms(scene).await {
+        return;
+    }
+    let queue = Queue::begin(scene).await;
+    if !scene.plan.apart.is_zero() {
+        scene.part_nodes();
+    }
+    if scene.plan.are_slow {
+        scene.sites.iter().for_each(|site| site.set_slow(true));
+    }
+    let mut lines = begin_clients(scene);
     let steady = lines.clone();
     if scene.plan.has_operator {
         let (operator, progress) = Operator::new(scene);

@@ -214,8 +214,9 @@ fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without
 fn members_that_wait_get_records_in_turn() {
     on_a_node(|rig| async move {
         rig.create(1, &QUEUE).await;
-        let works = async || {
-            let (mut member, mut taken) = (rig.member(TOPIC).await, 0);
+        let (one, other) = (rig.member(TOPIC).await, rig.member(TOPIC).await);
+        let works = async |mut member: Member| {
+            let mut taken = 0;
             while !member.take(9, 2_000).await.is_empty() {
                 taken += 1;
             }
@@ -227,6 +228,6 @@ fn members_that_wait_get_records_in_turn() {
                 rig.produce(0, 1).await;
             }
         };
-        assert_eq!(join2(join2(works(), works()), feeds).await.0, (5, 5));
+        assert_eq!(join2(join2(works(one), works(other)), feeds).await.0, (5, 5));
     });
 }

@@ -255,6 +255,10 @@ async fn found(host: &MemHost, group: &RecoveredGroup<MemHost>, models: &Models)
     while begin.1.0 + (log.len() as u64) < end.0 {
         let next = Offset(begin.1.0 + log.len() as u64);
         let runs = segments.read(host, &budget, next, end, 1 << 20).await.expect("intact");
+        if runs.is_empty() {
+            // The model of another step, which has records that an install has passed by.
+            return None;
+        }
         for batch in runs.iter().flat_map(|run| Batches::new(run)) {
             let index = Index(begin.0.0 + 1 + log.len() as u64);
             let (term, data) =
