@@ -26,6 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// See the head of this file.
 pub struct Replicated {
+    name: &'static str,
     stage: Arc<Stage>,
     /// Behind the leader's disk and those of its followers.
     files: [PathBuf; DISKS],
@@ -36,7 +37,12 @@ impl Replicated {
     pub fn floor(stage: &Arc<Stage>) -> Result<Replicated> {
         let file = |name| stage.written(name);
         let files = [file("leader")?, file("follower-1")?, file("follower-2")?];
-        Ok(Replicated { stage: stage.clone(), files })
+        Ok(Replicated { name: "replicated_floor", stage: stage.clone(), files })
+    }
+
+    /// The same as another part, with the same files.
+    pub fn again_as(&self, name: &'static str) -> Replicated {
+        Replicated { name, stage: self.stage.clone(), files: self.files.clone() }
     }
 
     /// Leader and client as in the other floors; the followers share the client's CPU.
@@ -71,7 +77,7 @@ impl Replicated {
 
 impl Part for Replicated {
     fn name(&self) -> &str {
-        "replicated_floor"
+        self.name
     }
 
     fn about(&self) -> &str {

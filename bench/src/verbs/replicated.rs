@@ -37,9 +37,13 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         Ok((trio, scene))
     };
     let mut parts = floors(ground);
-    parts.push(Box::new(Replicated::floor(stage)?));
+    let floor = Replicated::floor(stage)?;
+    // What a fill costs anybody who shares its disk and CPUs.
+    let bystander = Box::new(floor.again_as("floor_filled"));
+    parts.push(Box::new(floor));
     let (trio, scene) = start("direct", false)?;
     parts.push(scene.produce("replicated", SINGLE, Press::Window));
+    parts.push(trio.clone().beside_fill(bystander, SINGLE, MISSED));
     parts.push(trio.beside_fill(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
     if common.wants(&["all_well", "one_slow"]) {
         let (trio, scene) = start("slowed", true)?;
