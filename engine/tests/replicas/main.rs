@@ -11,6 +11,7 @@ mod rest;
 mod room;
 mod rot;
 mod state;
+mod watchers;
 mod wire;
 
 use cluster::{Cluster, NODES};

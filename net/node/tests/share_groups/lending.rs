@@ -209,25 +209,3 @@ fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without
         });
     }
 }
-
-#[test]
-fn members_that_wait_get_records_in_turn() {
-    on_a_node(|rig| async move {
-        rig.create(1, &QUEUE).await;
-        let (one, other) = (rig.member(TOPIC).await, rig.member(TOPIC).await);
-        let works = async |mut member: Member| {
-            let mut taken = 0;
-            while !member.take(9, 2_000).await.is_empty() {
-                taken += 1;
-            }
-            taken
-        };
-        let feeds = async {
-            for _ in 0..10 {
-                rig.sleep_ms(300).await;
-                rig.produce(0, 1).await;
-            }
-        };
-        assert_eq!(join2(join2(works(one), works(other)), feeds).await.0, (5, 5));
-    });
-}

@@ -198,6 +198,8 @@ impl History {
         log.segments().expect("a partition").retire().await;
         let number = log.state().partition;
         self.log.discard_partition(TOPIC, number).await.expect("deletes");
+        // Many histories end here.
+        self.host.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
     }
 
     async fn step(&mut self, chance: &mut Chance) {

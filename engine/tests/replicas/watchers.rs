@@ -1,0 +1,29 @@
+//! Who hears first that a partition has moved: of workers that compete, that one gets the record.
+
+use crate::some;
+use flumen_engine::Watcher;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+#[derive(Default)]
+struct Told(RefCell<Vec<u64>>);
+
+impl Watcher for Told {
+    fn moved(&self, key: u64) {
+        self.0.borrow_mut().push(key);
+    }
+}
+
+#[test]
+fn whoever_has_waited_longest_is_told_first() {
+    some(1, |cluster| async move {
+        let topic = cluster.create_topic("jobs", 1).await;
+        let leader = cluster.wire.shard(cluster.leader(&topic, 0).await).unwrap();
+        let (partition, told) = (leader.partition(topic.partitions[0].group).unwrap(), Rc::<Told>::default());
+        let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(told.clone(), key));
+        partition.unwatch(served);
+        let _again = partition.watch(told.clone(), 1);
+        cluster.append_many(&topic, 1, 10).await;
+        assert_eq!(told.0.borrow()[..3], [2, 3, 1]);
+    });
+}
