@@ -143,7 +143,9 @@ impl<H: Host> Segments<H> {
         let known: BTreeSet<PathBuf> = {
             let inner = self.inner();
             let sealed = inner.sealed.iter().map(|segment| segment.base_offset);
-            let bases = sealed.chain(inner.active.iter().map(|active| active.base_offset));
+            // A step that found no room has begun the next segment's files, and goes on with them while they are open.
+            let begun = || inner.cache.pending().next().map(|batch| batch.base_offset);
+            let bases = sealed.chain(inner.active.as_ref().map(|active| active.base_offset).or_else(begun));
             bases
                 .flat_map(|base| [FileKind::Log, FileKind::Index].map(|kind| path(dir, base, kind)))
                 .collect()

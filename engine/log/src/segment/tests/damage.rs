@@ -335,3 +335,22 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
         read_all(&host, &segments, &all, 0, 100_000).await;
     });
 }
+
+#[test]
+fn a_segment_that_was_begun_on_a_full_disk_is_no_leftover() {
+    let (world, all) = (MemWorld::new(), batches(8, 60, 4000, false));
+    world.set_space_limit(Some(32 * 1024));
+    let pushed = all.clone();
+    let state = run(&world, 1, move |host| async move {
+        let segments = empty();
+        pushed.into_iter().for_each(|batch| segments.push(batch));
+        let error = segments.spread(&host, true, roll(1 << 20)).await.expect_err("no room");
+        assert_eq!(error.code, Code::DiskFull);
+        segments.remove_orphans(&host).await.expect("a sound disk");
+        host.world().set_space_limit(None);
+        segments.spread(&host, true, roll(1 << 20)).await.expect("room");
+        segments.sync(&host).await.expect("a sound disk");
+        segments.state().encode()
+    });
+    run(&world, 2, move |host| async move { read_all(&host, &restore(&state), &all, 0, 100_000).await });
+}
