@@ -86,7 +86,8 @@ pub enum Verb {
         #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
         rate: u32,
     },
-    /// A durable ack of three nodes, beside a bare leader with two bare followers; the same with one slow follower; and how
+    /// A durable ack of three nodes, beside a bare leader with two bare followers; the same with one slow follower, and
+    /// with one that is filled; and how
     /// long the partitions of a leader that is killed take no records.
     #[command(after_help = "\
 Examples:

@@ -130,8 +130,8 @@ pub async fn empty_trash<H: Host>(host: &H, files: &OpenFiles<H>, trash: &Path) 
 }
 
 impl<H: Host> Segments<H> {
-    /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash. For boot,
-    /// after [`Segments::trim`].
+    /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash or of a fill that
+    /// failed. At boot it comes after [`Segments::trim`].
     pub async fn remove_orphans(&self, host: &H) -> Result<()> {
         let _turn = self.turn.enter(1).await;
         if self.part.borrow().is_some() {
