@@ -87,7 +87,7 @@ pub enum Verb {
         rate: u32,
     },
     /// A durable ack of three nodes, beside a bare leader with two bare followers; the same with one slow follower, and
-    /// with one that is filled; and how
+    /// with one that is filled, and beside a move to a fourth node; and how
     /// long the partitions of a leader that is killed take no records.
     #[command(after_help = "\
 Examples:
@@ -102,6 +102,7 @@ Examples:
 Examples:
   flumen bench cluster --rounds 11
   flumen bench cluster --rounds 90 --dir /mnt/disk
+  flumen bench cluster --grow --rounds 80
   flumen bench cluster --only kill_leader,isolate --seed 7
   flumen bench cluster --previous /opt/flumen-1/flumen --only upgrade --rounds 2")]
     Cluster {
@@ -112,6 +113,9 @@ Examples:
         /// after the other, and one of them back and forth.
         #[arg(long, value_name = "FILE")]
         previous: Option<PathBuf>,
+        /// Begins with one node. Five join, a round each; then nodes join, leave, drain and die.
+        #[arg(long, conflicts_with = "previous")]
+        grow: bool,
     },
 }
 

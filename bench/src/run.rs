@@ -51,7 +51,13 @@ fn starts_none() -> Error {
 /// 1 when a claim is missed or there are anomalies, 2 when the run failed; a sentence on standard error says why.
 pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
     let holds = match args.verb {
-        Verb::Cluster { seed, ref previous } => prove(&args.common, seed, previous.as_deref(), world),
+        Verb::Cluster { seed, grow: true, .. } => prove(&args.common, seed, cluster::Origin::Alone, world),
+        Verb::Cluster { seed, ref previous, .. } => prove(
+            &args.common,
+            seed,
+            previous.as_deref().map_or(cluster::Origin::Formed, cluster::Origin::Earlier),
+            world,
+        ),
         _ => run_verb(args, world)
             .and_then(|document| deliver(&document, &args.common).map(|()| document.claims_hold())),
     };
@@ -67,10 +73,10 @@ pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
 }
 
 /// Runs a cluster through faults and prints what came of it; whether all was well.
-fn prove(common: &Common, seed: Option<u64>, previous: Option<&Path>, world: &World) -> Result<bool> {
+fn prove(common: &Common, seed: Option<u64>, origin: cluster::Origin<'_>, world: &World) -> Result<bool> {
     let members = world.members()?;
     let of_now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
-    let report = cluster::run(common, seed.unwrap_or_else(of_now), previous, members)?;
+    let report = cluster::run(common, seed.unwrap_or_else(of_now), origin, members)?;
     print(if common.json_only { report.json() + "\n" } else { report.text() })?;
     common.json.as_ref().map_or(Ok(()), |file| write(file, &(report.json() + "\n")))?;
     Ok(report.is_clean())

@@ -166,6 +166,11 @@ impl<H: Host> Control<H> {
         &self.wishes
     }
 
+    /// The metadata as far as they are applied here.
+    pub fn view(&self) -> MetadataView {
+        self.metadata.with(Metadata::view)
+    }
+
     /// Ends all waits, with the node.
     pub(crate) fn close(&self) {
         self.desk.close(&closing());
@@ -236,6 +241,16 @@ impl<H: Host> Shard<H> {
         self.mark(&control.metadata);
         self.flush();
         taker.take().await.ok_or_else(closing)??
+    }
+
+    /// The version of the metadata, no older than anything that was committed anywhere when this was called.
+    ///
+    /// # Errors
+    /// As [`Shard::command`].
+    pub async fn newest_version(&self) -> Result<u64> {
+        // It changes nothing, and a controller that was deposed cannot commit it.
+        self.command(&Command::FinalizeFeatures { features: 0 }).await?;
+        Ok(self.control_or_refuse()?.view().version())
     }
 
     /// Commits a positions command.
@@ -319,7 +334,7 @@ impl<H: Host> Shard<H> {
                            node again with an empty one; it gets everything from the others but what had one replica alone";
             return Err(Error::new(Code::Corrupt, message));
         }
-        while !control.is_told() {
+        while !(control.is_told() && control.view().is_cluster()) {
             if self.closing.get() {
                 return Err(closing());
             }
@@ -391,6 +406,7 @@ impl<H: Host> Shard<H> {
                 continue;
             }
             report(Report::Followed { shard, version });
+            self.take_discarded().into_iter().for_each(|told| report(Report::Wishes(Box::new(told))));
             if !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
                 drop(self.host.spawn(async move { this.clean_up().await }));

@@ -1,7 +1,9 @@
 //! One partition on its shard: a Raft group whose log is the partition's log. It gives offsets, remembers who
 //! waits for which entry, and says what may be read. It writes nothing itself: Readys go to the shard's log.
 
+mod load;
 mod reading;
+mod replica;
 mod sharing;
 mod times;
 mod waiting;
@@ -13,7 +15,7 @@ use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::recent::Recent;
-use crate::replicated::{Replicated, Role, is_alone};
+use crate::replicated::{Role, is_alone};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::Host;
 use flumen_log::{Damaged, GroupLog};
@@ -24,11 +26,12 @@ use flumen_model::{
     Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
+use load::Load;
 use sharing::Sharing;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use waiting::{Waiting, lost_leadership, not_leader};
+use waiting::{Waiting, not_leader};
 
 /// Kind and version of a partition's own command that moves the log start. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -90,6 +93,9 @@ pub struct Partition<H: Host> {
     pub(crate) rests: Cell<bool>,
     told: Cell<(ReplicaId, Term)>,
     pub(crate) closed: Cell<bool>,
+    /// It is closed here, and lives on elsewhere.
+    pub(crate) has_left: Cell<bool>,
+    pub(crate) load: Load,
 }
 
 impl<H: Host> Partition<H> {
@@ -126,6 +132,8 @@ impl<H: Host> Partition<H> {
             rests: Cell::new(false),
             told: Cell::default(),
             closed: Cell::new(false),
+            has_left: Cell::new(false),
+            load: Load::default(),
         }
     }
 
@@ -222,6 +230,9 @@ impl<H: Host> Partition<H> {
     }
 
     fn check_open(&self) -> Result<()> {
+        if self.has_left.get() {
+            return not_leader();
+        }
         if self.closed.get() {
             return Err(Error::new(
                 Code::UnknownTopic,
@@ -326,6 +337,10 @@ impl<H: Host> Partition<H> {
             let appended = Appended { base_offset, append_time, log_start: self.log_start() };
             match (ack, pending) {
                 (Some(ack), Some(index)) => self.waiting.repeat((Index(index), term), appended, ack),
+                (Some((Acks::Quorum, ack)), None) if self.wants_more_than_majority() => {
+                    self.waiting.hold(self.log.state().start.index, appended, ack);
+                    self.release_held();
+                }
                 (Some((_, ack)), None) => ack.done(Ok(appended)),
                 (None, _) => {}
             }
@@ -439,103 +454,6 @@ impl<H: Host> Partition<H> {
     pub fn unwatch(&self, watch: Watch) {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
-    }
-}
-
-impl<H: Host> Replicated<H> for Partition<H> {
-    fn log(&self) -> &Rc<GroupLog<H>> {
-        &self.log
-    }
-
-    fn driver(&self) -> &RefCell<Option<Driver>> {
-        &self.driver
-    }
-
-    fn dirty(&self) -> &Cell<bool> {
-        &self.dirty
-    }
-
-    fn rests(&self) -> &Cell<bool> {
-        &self.rests
-    }
-
-    fn told(&self) -> &Cell<(ReplicaId, Term)> {
-        &self.told
-    }
-
-    fn appending(&self, entries: &[Entry]) {
-        self.note_entries(entries);
-    }
-
-    fn committed(&self, entry: &Entry) {
-        self.producers.borrow_mut().commit(entry.index.0);
-        if entry.kind == EntryKind::Batch {
-            self.stuck.set(false);
-            self.in_flight_bytes.set(self.in_flight_bytes.get().saturating_sub(entry.data.len()));
-        } else if is_alone(&self.log) {
-            self.recent.borrow_mut().pass(entry);
-        } else {
-            self.recent.borrow_mut().push(entry);
-        }
-        if entry.kind == EntryKind::Command {
-            self.note_shares(entry);
-        }
-        self.waiting.committed(entry);
-    }
-
-    fn settle(&self, role: Role, has_committed: bool) {
-        let before = self.role.replace(role);
-        // What was proposed in an older term may be cut off, or commit without anybody here knowing.
-        if before.term() != role.term() {
-            self.stuck.set(false);
-            self.in_flight_bytes.set(0);
-            self.sharing.forget_lent();
-            self.waiting.refuse(&lost_leadership());
-        }
-        // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
-        if before != role || role == Role::Follows {
-            self.next_offset.set(self.log.high_watermark());
-        }
-        if before != role || has_committed {
-            self.wake_watchers();
-        }
-    }
-
-    fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry> {
-        let batches = self.log.segments().map_or_else(Vec::new, |of| of.cached_from(range.0.0, bytes_max));
-        let batches = batches.into_iter().map(|batch| Entry {
-            index: Index(batch.index),
-            term: Term(batch.term),
-            kind: EntryKind::Batch,
-            data: batch.bytes,
-        });
-        self.recent.borrow().run(range, bytes_max, batches)
-    }
-
-    fn kept_behind(&self) -> Index {
-        let cached = self.log.segments().map_or(0, |segments| segments.cached_behind());
-        self.recent.borrow().behind().max(Index(cached))
-    }
-
-    fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
-        *self.prepared.borrow_mut() = Some(Machine::restore(machine, limits.producers_per_partition_max)?);
-        Ok(())
-    }
-
-    fn begin_anew(&self) {
-        let prepared = self.prepared.take().expect("it was read before the log began anew");
-        *self.producers.borrow_mut() = prepared.producers;
-        self.sharing.begin_anew(prepared.shares);
-        let start = self.log.state().start.index;
-        self.noted.set(start);
-        self.proposed.take();
-        *self.recent.borrow_mut() = Recent::new(start, Vec::new());
-    }
-
-    fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
-        let replicas = self.replicas.borrow();
-        let found = replicas.iter().find(|known| known.id == replica)?;
-        Some((found.node, found.shard))
     }
 }
 

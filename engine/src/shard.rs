@@ -17,16 +17,19 @@ mod prefer;
 mod read;
 mod renew;
 mod replicate;
+mod retire;
 mod room;
 mod scrub;
 mod sharing;
 mod standing;
+mod survey;
 mod watch;
 
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
 use install::Copies;
 pub use lend::{Appetite, Taken};
+use members::Way;
 use room::Room;
 pub use sharing::Dead;
 use sharing::Tended;
@@ -37,7 +40,7 @@ use crate::ack::{Ack, Acks};
 use crate::control::{Control, Follow};
 use crate::figures::Figures;
 use crate::leadership::News;
-use crate::metadata::MetadataView;
+use crate::metadata::{self, MetadataView};
 use crate::partition::{Partition, move_log_start_command};
 use crate::replicated::{Peers, is_alone};
 use crate::table::{GroupTable, sorted_keys};
@@ -50,7 +53,7 @@ use flumen_log::{GroupLog, LogEvents, Pieces, RollLimits, ShardLog};
 use flumen_model::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::topic::TopicSettings;
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId, TopicId, UnixMillis};
-use flumen_replication::{Entry, Point};
+use flumen_replication::{Entry, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -95,10 +98,16 @@ pub struct Shard<H: Host> {
     /// The groups that need time, and that there are more.
     timed: RefCell<Vec<Timed>>,
     timed_more: Notify,
+    /// All that are given time, resting or not.
+    clocked: RefCell<BTreeSet<GroupId>>,
+    /// Groups that are led here and shall have other replicas.
+    ways: RefCell<BTreeMap<GroupId, Way>>,
     /// The last tick, while there are any.
     awake_at: Cell<Option<u64>>,
     /// Those of them in which nothing happens.
     resting: RefCell<BTreeMap<GroupId, Timed>>,
+    /// Signs of life that have left.
+    heartbeats: Cell<u64>,
     /// Which shards of other nodes are there.
     watch: Watch,
     /// Groups with something for the journal, gathered until [`Shard::flush`].
@@ -108,6 +117,8 @@ pub struct Shard<H: Host> {
     unflushed_bytes: Cell<usize>,
     /// Groups of deleted topics whose files are not purged yet.
     retiring: RefCell<BTreeMap<TopicId, Vec<Rc<GroupLog<H>>>>>,
+    /// Retired replicas whose files are gone, and whether the controller was told; until the metadata have forgotten them.
+    discarded: RefCell<BTreeMap<(GroupId, ReplicaId), bool>>,
     /// Deleted topics that a task of this shard is purging.
     pub(crate) purging: RefCell<BTreeSet<TopicId>>,
     /// Woken whenever commits were applied, for those who wait for more than one entry.
@@ -166,13 +177,21 @@ impl<H: Host> Shard<H> {
     /// A partition of this shard.
     ///
     /// # Errors
-    /// [`Code::WrongShard`] with the owner's number, or [`Code::UnknownTopic`].
+    /// [`Code::WrongShard`] with the owner's number, [`Code::NotLeader`] where that is another node, or [`Code::UnknownTopic`].
     pub fn partition(&self, group: GroupId) -> Result<Rc<Partition<H>>> {
         if let Some(partition) = self.partitions.borrow().get(&group) {
             return Ok(partition.clone());
         }
-        Err(match self.view.borrow().partition(group).map(|(_, partition)| partition.shard()) {
-            Some(shard) if shard != self.id => Error::new(
+        let (view, here) = (self.view.borrow(), (self.node, self.id));
+        let shard_of = |placed: &metadata::Partition| {
+            placed.at(here).or(placed.on(self.node)).map(|replica| replica.shard)
+        };
+        Err(match view.partition(group).map(|(_, placed)| shard_of(placed)) {
+            Some(None) => Error::new(
+                Code::NotLeader,
+                format!("group {group} lives on other nodes: refresh the metadata"),
+            ),
+            Some(Some(shard)) if shard != self.id => Error::new(
                 Code::WrongShard,
                 format!("group {group} lives on shard {shard}: connect with that shard wanted"),
             ),

@@ -41,6 +41,8 @@ pub struct Acceptor<H: Host> {
     open: Arc<AtomicUsize>,
     /// Those that are being refused for want of room. They take no place from others.
     refused: Cell<usize>,
+    /// The node does not serve yet.
+    is_waiting: Cell<bool>,
     /// Takes a connection to a shard's core.
     send: Box<dyn Fn(ShardId, Handoff<H::Parts>)>,
 }
@@ -53,7 +55,14 @@ impl<H: Host> Acceptor<H> {
         open: Arc<AtomicUsize>,
         send: impl Fn(ShardId, Handoff<H::Parts>) + 'static,
     ) -> Rc<Acceptor<H>> {
-        Rc::new(Acceptor { shard, shards, open, refused: Cell::new(0), send: Box::new(send) })
+        Rc::new(Acceptor {
+            shard,
+            shards,
+            open,
+            refused: Cell::new(0),
+            is_waiting: Cell::new(false),
+            send: Box::new(send),
+        })
     }
 
     /// Accepts until the listener closes.
@@ -74,6 +83,14 @@ impl<H: Host> Acceptor<H> {
                 }
             }
         }
+    }
+
+    /// Sends everybody away but who wants to recover the cluster, until the node has begun.
+    pub async fn only_for_recovery<T>(&self, beginning: impl Future<Output = T>) -> T {
+        self.is_waiting.set(true);
+        let begun = beginning.await;
+        self.is_waiting.set(false);
+        begun
     }
 
     fn welcome(self: &Rc<Self>, stream: H::Stream) {
@@ -117,6 +134,10 @@ impl<H: Host> Acceptor<H> {
             match read_opening(&received)? {
                 Opening::Hello { correlation, hello, bytes } => {
                     hello.negotiate()?;
+                    if self.is_waiting.get() && hello.client_id != flumen_wire::RECOVERY_CLIENT_ID {
+                        let message = "this node waits for most of its cluster: start the others, or see `flumen cluster recover` if they are lost";
+                        return Err(Error::new(Code::NotReady, message));
+                    }
                     received.advance(bytes);
                     return Ok((correlation, hello, received));
                 }

@@ -4,7 +4,7 @@
 
 use crate::connection::Connection;
 use bytes::BytesMut;
-use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, MetadataVersion, Request, only};
+use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, only};
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::Host;
 use flumen_io::local::{Either, select2};
@@ -14,10 +14,6 @@ use std::time::Duration;
 
 /// Batches that one connection has under way to other nodes; beyond it the connection is not read.
 const PASSING_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How often it is looked whether this node knows a change of the metadata that another one has made.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// A node that does not hear of changes does not hold up its clients for longer.
-const FOLLOW_MOST: Duration = Duration::from_secs(5);
 
 /// A shard of a node.
 pub(crate) type Place = (NodeId, ShardId);
@@ -67,15 +63,7 @@ impl<H: Host> Connection<H> {
     pub(crate) async fn change<R: Request>(&self, change: R) -> Result<R::Answer> {
         self.shard.control_or_refuse()?;
         let answer = self.router.ask_controller(change).await?;
-        if !self.router.is_alone() {
-            // The change is made, whatever becomes of this question.
-            let Ok(version) = self.router.ask_controller(MetadataVersion).await else { return Ok(answer) };
-            let host = self.shard.host();
-            let until = host.now().plus(FOLLOW_MOST);
-            while self.shard.view().version() < version && host.now() < until {
-                host.sleep(LOOK_EVERY).await;
-            }
-        }
+        self.router.catch_up(&self.shard).await;
         Ok(answer)
     }
 

@@ -6,8 +6,8 @@ use crate::elsewhere::Place;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{
-    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, NewProducer, OffsetsByTime,
-    only,
+    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, GrowTopic, NewProducer,
+    OffsetsByTime, only,
 };
 use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, DeleteGroups, DescribeGroups, FetchOffsets, ListGroups,
@@ -171,6 +171,28 @@ impl<H: Host> Connection<H> {
                 let producer_id = self.router.ask_controller(NewProducer).await?;
                 let body = InitProducerReply { producer_id, producer_epoch: 0 };
                 Ok(reply::<InitProducerRequest>(correlation, &body))
+            }
+            other => Box::pin(self.answer_order(correlation, other)).await,
+        }
+    }
+
+    async fn answer_order(&self, correlation: u32, request: AnyRequest) -> Result<Vec<Bytes>> {
+        self.shard.control_or_refuse()?;
+        match request {
+            AnyRequest::Order(request) => {
+                let progress = self.router.ask_controller(request.order).await?;
+                Ok(reply::<OrderRequest>(correlation, &OrderReply { progress }))
+            }
+            AnyRequest::Replicas(request) => {
+                Ok(reply::<ReplicasRequest>(correlation, &self.replicas(&request.topic)))
+            }
+            AnyRequest::Recover(request) => {
+                let losses = self.router.recover(&request.lost, request.is_confirmed).await?;
+                Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
+            }
+            AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {
+                self.change(GrowTopic { name, partitions, rehearse: false }).await?;
+                Ok(reply::<GrowTopicRequest>(correlation, &self.version_body()))
             }
             other => Err(unexpected(other.kind())),
         }

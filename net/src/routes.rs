@@ -7,7 +7,8 @@ use flumen_io::Host;
 use flumen_io::local::select2;
 use flumen_model::{Error, GroupId, Kind, ShardId, TopicId};
 use flumen_wire::{
-    Leader, NodeRoute, RoutesReply, RoutesRequest, TopicRoutes, VERSION_FOLLOWING, encode_led,
+    Leader, NodeRoute, PartitionReplicas, ReplicasReply, RoutesReply, RoutesRequest, TopicRoutes,
+    VERSION_FOLLOWING, encode_led,
 };
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -52,6 +53,18 @@ impl<H: Host> Connection<H> {
             drop(self.shard.host().spawn(self.clone().tell_leaders()));
         }
         RoutesReply { node: self.shard.node(), nodes: nodes(&view), topics }
+    }
+
+    pub(crate) fn replicas(&self, topic: &str) -> ReplicasReply {
+        let view = self.shard.view();
+        let partitions =
+            view.topic(topic).filter(|_| view.is_cluster()).into_iter().flat_map(|topic| &topic.partitions);
+        let partitions = partitions.map(|partition| PartitionReplicas {
+            leader: self.leader(partition.group).node,
+            wanted: partition.places().to_vec(),
+            before: partition.moving.iter().flat_map(|moving| moving.before.clone()).collect(),
+        });
+        ReplicasReply { partitions: partitions.collect() }
     }
 
     fn topic_routes(&self, topic: &Topic) -> TopicRoutes {

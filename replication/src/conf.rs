@@ -55,6 +55,19 @@ impl Conf {
         Conf { voters: voters.into_iter().collect(), ..Conf::default() }
     }
 
+    /// Has just these voters and learners, in any order.
+    pub fn is_of(&self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
+        let are = |own: &[ReplicaId], those: &[ReplicaId]| {
+            own.len() == those.len() && those.iter().all(|id| own.contains(id))
+        };
+        !self.is_joint() && are(&self.voters, voters) && are(&self.learners, learners)
+    }
+
+    /// Each list of voters of which a leader needs most.
+    pub fn electorates(&self) -> impl Iterator<Item = &Vec<ReplicaId>> {
+        [&self.voters, &self.voters_outgoing].into_iter().filter(|voters| !voters.is_empty())
+    }
+
     /// Between two configurations.
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()

@@ -67,6 +67,9 @@ struct Args {
     /// With `--cluster`: notes each seed in this file. The same command goes on where it ended, failed seeds first.
     #[arg(long, value_name = "FILE", requires = "cluster")]
     resume: Option<PathBuf>,
+    /// In the place of seeds: what a cluster of so many nodes, from 4 to 128, and partitions costs.
+    #[arg(long, num_args = 2, value_names = ["NODES", "PARTITIONS"], exclusive = true)]
+    scale: Vec<usize>,
 }
 
 /// Those that may be left out.
@@ -287,6 +290,20 @@ fn cluster(args: &Args) -> ExitCode {
 
 fn main() -> ExitCode {
     let args = Args::parse();
+    if let [nodes, partitions] = args.scale[..] {
+        let began = Instant::now();
+        let tell = move |line| {
+            println!("[after {:6.1} s of work] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
+        };
+        let ran = flumen_sim::cluster::scale::run(
+            nodes.clamp(4, flumen_model::limits::NODES_MAX),
+            partitions,
+            tell,
+        );
+        return ran
+            .inspect_err(|error| println!("{error}"))
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     if args.cluster {
         return cluster(&args);
     }

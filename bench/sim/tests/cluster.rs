@@ -163,3 +163,23 @@ fn the_same_seed_of_a_cluster_leaves_the_same_trace() {
     let (one, two) = (verdict(5, "everything"), verdict(5, "everything"));
     assert_eq!((one.trace, one.events, one.stats), (two.trace, two.events, two.stats), "{}", one.plan);
 }
+
+#[test]
+fn one_node_becomes_a_cluster_whatever_breaks_meanwhile() {
+    holds("growing");
+}
+
+#[test]
+fn moves_that_change_their_aim_lose_nothing_and_leave_nothing_behind() {
+    holds("moving");
+}
+
+#[test]
+fn machines_are_replaced_one_by_one_whether_they_leave_or_die() {
+    holds("replacing");
+}
+
+#[test]
+fn three_nodes_become_fewer_and_three_again() {
+    holds("shrinking");
+}

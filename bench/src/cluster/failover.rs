@@ -4,7 +4,7 @@
 use super::chance::Chance;
 use super::faults::Conductor;
 use super::scene::{Phase, Scene, Script};
-use super::{Members, begin_load, set_up, wait_for};
+use super::{Members, Origin, begin_load, set_up, wait_for};
 use crate::floor::Stage;
 use crate::measure::{Part, Sample};
 use flumen_model::error::{Code, Error, Result};
@@ -39,7 +39,7 @@ impl Failover {
     }
 
     fn fail_over(&mut self, dir: &Path, calm: Duration) -> Result<Sample> {
-        let (scene, mut conductor) = set_up(dir, (&self.members, None), SCRIPT, &mut self.chance)?;
+        let (scene, mut conductor) = set_up(dir, (&self.members, Origin::Formed), SCRIPT, &mut self.chance)?;
         let load = begin_load(&scene, self.chance.fork())?;
         let partition = self.chance.below(scene.places.len());
         let killed = kill_leader(&mut conductor, &scene, partition, calm);

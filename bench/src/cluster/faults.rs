@@ -1,7 +1,6 @@
 //! What is done to the nodes while they are loaded, and how. Which node, when and for how long is drawn. A new fault gets
 //! a name in the table and its arm in [`Conductor::strike`].
 
-use super::NODES;
 use super::chance::Chance;
 use super::fleet::Fleet;
 use super::proxy::Ways;
@@ -9,6 +8,7 @@ use super::report::Round;
 use super::scene::{Phase, Scene};
 use super::small_disk::SmallDisk;
 use super::standing::Standing;
+use super::{NODES, Origin};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
 use std::thread;
@@ -63,20 +63,41 @@ faults! {
     Wipe = "wipe";
     /// All nodes go from an earlier release to this one.
     Upgrade = "upgrade";
+    /// The way back to the earlier release is closed.
+    Finalize = "finalize";
+    /// A machine joins with an empty directory, and takes its share.
+    Join = "join";
+    /// A node is removed.
+    Leave = "leave";
+    /// kill -9 of a node for good: the others make its replicas anew.
+    Die = "die";
+    /// A node is drained, with kill -9 of any node on the way, and gets its share back.
+    Drain = "drain";
 }
 
 impl Fault {
-    /// Those of these names; without names all. Only with the program of an earlier release there is one to upgrade from.
-    pub(super) fn named(names: &[String], has_earlier: bool) -> Result<Vec<Fault>> {
-        let upgrade = Fault::Upgrade.name();
-        if !has_earlier && names.iter().any(|name| name == upgrade) {
-            let text =
-                format!("'{upgrade}' needs the program of an earlier release: name it with --previous");
-            return Err(Error::new(Code::InvalidSetting, text));
+    /// Why it cannot befall a cluster of this origin.
+    fn lacks(self, origin: Origin<'_>) -> Option<&'static str> {
+        match (self, origin) {
+            (Fault::Finalize, _) => Some("ends each run with 'upgrade': name that"),
+            (Fault::Upgrade, Origin::Formed | Origin::Alone) => {
+                Some("needs the program of an earlier release: name it with --previous")
+            }
+            (_, Origin::Alone) => {
+                (self < Fault::Join).then_some("is for three nodes that stay: leave --grow out")
+            }
+            _ => (self >= Fault::Join).then_some("is for a cluster that changes its shape: say --grow"),
         }
+    }
+
+    /// Those of these names; without names all that there can be.
+    pub(super) fn named(names: &[String], origin: Origin<'_>) -> Result<Vec<Fault>> {
         let find = |name: &String| {
             let names = || Fault::ALL.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
             let found = Fault::ALL.iter().find(|fault| fault.name() == name).copied();
+            if let Some(why) = found.and_then(|fault| fault.lacks(origin)) {
+                return Err(Error::new(Code::InvalidSetting, format!("'{name}' {why}")));
+            }
             found.ok_or_else(|| {
                 let text = format!("bench cluster knows no fault '{name}'; there are: {}", names());
                 Error::new(Code::InvalidSetting, text)
@@ -85,7 +106,7 @@ impl Fault {
         match names.is_empty() {
             true => {
                 let all = Fault::ALL.iter().copied();
-                Ok(all.filter(|fault| has_earlier || *fault != Fault::Upgrade).collect())
+                Ok(all.filter(|fault| fault.lacks(origin).is_none()).collect())
             }
             false => names.iter().map(find).collect(),
         }
@@ -120,7 +141,7 @@ impl Conductor {
         let partition = self.chance.below(self.scene.places.len());
         let leader = self.scene.leader(partition).unwrap_or(0);
         let other = (leader + 1 + self.chance.below(NODES - 1)) % NODES;
-        let third = NODES - leader - other;
+        let third = (0..NODES).find(|node| ![leader, other].contains(node)).expect("there are three");
         let leads = format!("node {}, which led {}", leader + 1, self.scene.places[partition].name());
         let short = self.chance.between(Duration::from_millis(50), Duration::from_secs(3));
         let long = short + LONGER_THAN_AN_ELECTION;
@@ -145,6 +166,11 @@ impl Conductor {
             Fault::Fill => self.fill(long),
             Fault::Wipe => self.wipe(other, short),
             Fault::Upgrade => self.upgrade(short),
+            Fault::Finalize => self.finalize(),
+            Fault::Join => self.join(),
+            Fault::Leave => self.leave(),
+            Fault::Die => self.die(),
+            Fault::Drain => self.drain(short),
         }
     }
 
@@ -270,7 +296,7 @@ impl Conductor {
     pub(super) fn wait_until_all_is_well(&mut self) -> Result<()> {
         self.wait_for_acks()?;
         self.wait_while(|this| {
-            let unaware = this.scene.routes.borrow().unaware()?;
+            let unaware = this.scene.routes.borrow().unaware(&this.fleet.running())?;
             Some(format!("node {} does not name all nodes to its clients", unaware + 1))
         })
     }
@@ -304,7 +330,7 @@ impl Conductor {
     }
 
     /// Waits while something is wrong, which may not last.
-    fn wait_while(&mut self, wrong: impl Fn(&Conductor) -> Option<String>) -> Result<()> {
+    pub(super) fn wait_while(&mut self, wrong: impl Fn(&Conductor) -> Option<String>) -> Result<()> {
         let give_up = Instant::now() + PATIENCE;
         while let Some(what) = wrong(self) {
             if Instant::now() > give_up {

@@ -63,6 +63,26 @@ impl Fleet {
         &self.nodes[node].member.data
     }
 
+    /// Those that run.
+    pub(super) fn running(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].running.is_some()).collect()
+    }
+
+    /// Has a node join those that run, with an empty directory, from its next start on.
+    pub(super) fn renew(&mut self, node: usize) -> Result<()> {
+        self.nodes[node].member.join =
+            self.running().iter().map(|other| self.nodes[*other].member.peer).collect();
+        if self.data(node).exists() { self.wipe(node) } else { Ok(()) }
+    }
+
+    /// Waits until a node has ended by itself, as it should, and has said why.
+    pub(super) fn wait_refusing(&mut self, node: usize, why: &str) -> Result<()> {
+        match self.wait_ended(node) {
+            Err(ended) if self.nodes[node].running.is_none() && ended.message.contains(why) => Ok(()),
+            _ => Err(self.fell(node, format!("should have ended with the words '{why}'"))),
+        }
+    }
+
     /// Where the nodes serve native clients, whom they tell how they are.
     pub(super) fn natives(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.member.native).collect()

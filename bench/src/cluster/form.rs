@@ -11,18 +11,20 @@ use std::path::Path;
 /// Listeners of a node: native, Kafka, peers.
 const DOORS: usize = 3;
 
-/// Nodes that reach each other where they listen.
-pub(super) fn members(dir: &Path, shards: u16) -> Result<Vec<Member>> {
-    let addresses = address::free(NODES * DOORS)?;
+/// So many nodes that reach each other where they listen. The first three form a cluster, which the others join.
+pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Member>> {
+    let addresses = address::free(count * DOORS)?;
     let own = || (1..).zip(addresses.chunks(DOORS));
-    let form: Vec<(u32, SocketAddr)> = own().map(|(number, at)| (number, at[2])).collect();
+    let form: Vec<(u32, SocketAddr)> = own().take(NODES).map(|(number, at)| (number, at[2])).collect();
     let member = |(number, at): (u32, &[SocketAddr])| Member {
         number,
         data: dir.join(format!("node-{number}")),
         native: at[0],
         kafka: at[1],
         peer: at[2],
-        form: form.clone(),
+        form: form.iter().copied().filter(|_| number as usize <= NODES).collect(),
+        join: form.iter().map(|(_, at)| *at).filter(|_| number as usize > NODES).collect(),
+        settings: &[],
         shards,
     };
     Ok(own().map(member).collect())

@@ -15,6 +15,7 @@ mod faults;
 mod findings;
 mod fleet;
 mod form;
+mod growth;
 mod ledger;
 mod link;
 mod load;
@@ -37,7 +38,7 @@ mod writer;
 pub(crate) use failover::Failover;
 pub use findings::{Anomaly, Kind};
 pub use report::Report;
-pub(crate) use trio::Trio;
+pub(crate) use trio::{Setup, Trio};
 
 use crate::args::Common;
 use crate::fault::failed;
@@ -73,7 +74,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 /// One node of a cluster.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Its number, from 1.
+    /// Its number, from 1: in the cluster that it forms, or else that of its machine.
     pub number: u32,
     /// Where it keeps its data; empty at first.
     pub data: PathBuf,
@@ -83,8 +84,12 @@ pub struct Member {
     pub kafka: SocketAddr,
     /// Where it listens for the other nodes, which do not reach it there.
     pub peer: SocketAddr,
-    /// Where the nodes reach each other, by their numbers.
+    /// Where the nodes reach each other, by their numbers; none of one that begins alone, or joins.
     pub form: Vec<(u32, SocketAddr)>,
+    /// Nodes of the cluster that it joins.
+    pub join: Vec<SocketAddr>,
+    /// Keys of its configuration, each with `=` and a value.
+    pub settings: &'static [&'static str],
     /// How many shards it has.
     pub shards: u16,
 }
@@ -99,19 +104,28 @@ pub trait Members: Send + Sync {
     fn read(&self, data: &Path, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()>;
 }
 
-/// Runs a cluster through so many faults and tells what came of it. It begins with the program of an earlier release, if there is
-/// one.
-pub fn run(common: &Common, seed: u64, earlier: Option<&Path>, members: &Arc<dyn Members>) -> Result<Report> {
+/// What a cluster begins as.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin<'a> {
+    /// Three nodes.
+    Formed,
+    /// Three nodes with the program of an earlier release.
+    Earlier(&'a Path),
+    /// One node; others join, leave and die.
+    Alone,
+}
+
+/// Runs a cluster through so many faults and tells what came of it.
+pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Members>) -> Result<Report> {
     if common.html.is_some() || common.server.is_some() {
         let text = "bench cluster starts its own nodes and writes no page: leave --html and --server out";
         return Err(Error::new(Code::InvalidSetting, text));
     }
-    let earlier = earlier.map(releases::program).transpose()?;
-    let mut faults = Fault::named(&common.only, earlier.is_some())?;
+    let mut faults = Fault::named(&common.only, origin)?;
     ScratchDir::go_with_signals(&common.dir)?;
     let dir = ScratchDir::create(&common.dir)?;
     let progress = Progress::new(1, common.rounds.into(), common.json_only);
-    progress.line(&format!("seed {seed}: three nodes in {}", dir.path().display()));
+    progress.line(&format!("seed {seed}: the nodes are in {}", dir.path().display()));
     let mut chance = Chance::new(seed);
     let mut report = Report::new(common, seed);
     let disk = small_disk(dir.path(), &mut faults, &mut chance).unwrap_or_else(|why| {
@@ -123,7 +137,7 @@ pub fn run(common: &Common, seed: u64, earlier: Option<&Path>, members: &Arc<dyn
     if faults.is_empty() {
         return Err(Error::new(Code::Unsupported, format!("nothing to do: {}", report.left_out.join(", "))));
     }
-    let (scene, mut conductor) = set_up(dir.path(), (members, earlier.as_deref()), SCRIPT, &mut chance)?;
+    let (scene, mut conductor) = set_up(dir.path(), (members, origin), SCRIPT, &mut chance)?;
     conductor.disk = disk;
     let load = begin_load(&scene, chance.fork())?;
     let played = play(&mut conductor, &faults, common, &progress, &mut report);
@@ -163,17 +177,21 @@ fn small_disk(dir: &Path, faults: &mut Vec<Fault>, chance: &mut Chance) -> Resul
 /// Starts the nodes, and the ways between them.
 fn set_up(
     dir: &Path,
-    (members, earlier): (&Arc<dyn Members>, Option<&Path>),
+    (members, origin): (&Arc<dyn Members>, Origin<'_>),
     script: Script,
     chance: &mut Chance,
 ) -> Result<(Arc<Scene>, Conductor)> {
-    let mut all = form::members(dir, SHARDS)?;
-    let ways = form::connect(&mut all)?;
+    let earlier = if let Origin::Earlier(file) = origin { Some(releases::program(file)?) } else { None };
+    let (mut all, formed) = match origin {
+        Origin::Alone => (growth::machines(dir)?, 0),
+        _ => (form::members(dir, SHARDS, NODES)?, NODES),
+    };
+    let ways = form::connect(&mut all[..formed])?;
     let (nodes, natives) = all.iter().map(|member| (member.kafka, member.native)).unzip();
     let scene = Arc::new(Scene::new(nodes, natives, script));
-    let fleet = Fleet::new(members.clone(), all, earlier);
+    let fleet = Fleet::new(members.clone(), all, earlier.as_deref());
     let mut conductor = Conductor { fleet, ways, scene: scene.clone(), chance: chance.fork(), disk: None };
-    conductor.start(&[0, 1, 2])?;
+    conductor.start(&Vec::from_iter(0..formed.max(1)))?;
     Ok((scene, conductor))
 }
 
@@ -194,7 +212,7 @@ fn play(
 ) -> Result<()> {
     // The first records wait for the topics.
     conductor.wait_until_all_is_well()?;
-    let mut deck = Vec::new();
+    let mut deck = vec![Fault::Join; conductor.scene.nodes.len() - conductor.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
         if deck.is_empty() {
             deck = conductor.chance.shuffled(faults.to_vec());
@@ -202,6 +220,11 @@ fn play(
         let fault = deck.pop().expect("there is at least one fault");
         progress.part(round, round, fault.name());
         let played = conductor.round(fault, common.seconds)?;
+        progress.line(&played.line());
+        report.rounds.push(played);
+    }
+    if faults.contains(&Fault::Upgrade) {
+        let played = conductor.round(Fault::Finalize, common.seconds)?;
         progress.line(&played.line());
         report.rounds.push(played);
     }
@@ -230,12 +253,12 @@ fn wait_for(load: JoinHandle<Result<()>>, conductor: &mut Conductor) -> Result<(
 fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Progress) -> Result<()> {
     let scene = conductor.scene.clone();
     let ends: Vec<u64> = (0..scene.places.len()).map(|partition| scene.ledger().end(partition)).collect();
-    let all: Vec<usize> = (0..NODES).collect();
+    let (all, holders) = (conductor.fleet.running(), conductor.holders()?);
     for look in 1.. {
         progress.says("comparing the disks of the nodes".to_owned());
         conductor.fleet.end(&all)?;
         let mut behind = Vec::new();
-        for node in 0..NODES {
+        for &node in &all {
             let by = Reader::Disk(node as u32 + 1);
             scene.ledger().forget(by);
             let read = members.read(conductor.fleet.data(node), &mut |topic, number, batches| {
@@ -248,7 +271,9 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
                 scene.note(Kind::Nonsense, &format!("the disk of node {}", node + 1), error.message);
                 return Ok(());
             }
-            for (partition, end) in ends.iter().enumerate() {
+            for (partition, end) in
+                ends.iter().enumerate().filter(|(partition, _)| holders[*partition].contains(&node))
+            {
                 let has = scene.ledger().position(by, partition);
                 match has < *end {
                     true => behind.push((node, partition, has, *end)),

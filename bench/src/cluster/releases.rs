@@ -1,10 +1,11 @@
 //! Two releases in one cluster: nodes end as they are told to, and come back over the same directories with the other program.
-//! Nothing is asked for here that the earlier one cannot read, so there is a way back.
+//! Nothing is asked for here that the earlier one cannot read, so there is a way back until it is closed by an order.
 
 use super::NODES;
 use super::faults::Conductor;
 use crate::fault::failed;
-use flumen_model::error::Result;
+use flumen_model::cluster::Order;
+use flumen_model::error::{Code, Error, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -63,6 +64,36 @@ impl Conductor {
             first + 1,
             killed + 1
         ))
+    }
+
+    /// While a node of the earlier release is there, nothing is turned on that it cannot read. Then everything is, and it is refused.
+    pub(super) fn finalize(&mut self) -> Result<String> {
+        (1..NODES).try_for_each(|node| self.change(node, Release::Today))?;
+        self.change(0, Release::Earlier)?;
+        let is_held = match super::growth::order(&self.fleet.natives()[1..], Order::Finalize) {
+            Err(error) if error.code == Code::Unsupported => true,
+            done => done.map(|_| false)?,
+        };
+        if is_held {
+            self.change(0, Release::Today)?;
+            self.order(Order::Finalize)?;
+            self.wait_until_all_is_well()?;
+            self.wait(Duration::from_secs(1))?;
+        }
+        self.fleet.end(&[0])?;
+        self.fleet.set_release(0, Release::Earlier);
+        match (is_held, self.start(&[0])) {
+            (false, started) => {
+                started.map(|()| "the cluster was finalized: both releases read the same".to_owned())
+            }
+            (true, Ok(())) => {
+                Err(Error::new(Code::Closed, "the earlier release opens a directory that was finalized"))
+            }
+            (true, Err(_)) => {
+                self.change(0, Release::Today)?;
+                Ok("finalize was refused beside the earlier release and granted without it, which is refused since".to_owned())
+            }
+        }
     }
 
     fn change(&mut self, node: usize, to: Release) -> Result<()> {

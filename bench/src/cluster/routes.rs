@@ -43,8 +43,8 @@ impl Routes {
     }
 
     /// A node that does not name all nodes to its clients.
-    pub(super) fn unaware(&self) -> Option<usize> {
-        self.named.iter().position(|named| *named < self.named.len())
+    pub(super) fn unaware(&self, running: &[usize]) -> Option<usize> {
+        running.iter().copied().find(|node| self.named[*node] < running.len())
     }
 
     /// Takes what a node says; an older epoch than what is known is old news. Tells whether anything is new.

@@ -46,7 +46,7 @@ impl Standing {
     }
 }
 
-fn shards(address: SocketAddr) -> Result<Vec<Value>> {
+pub(super) fn shards(address: SocketAddr) -> Result<Vec<Value>> {
     let shard = |shard| {
         let mut connection = RawConnection::connect(address, Some(ShardId(shard)))?;
         let said = connection.call(&StatusRequest {})?.json;

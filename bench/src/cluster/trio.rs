@@ -5,17 +5,20 @@ use super::fleet::Fleet;
 use super::link::Links;
 use super::proxy::Ways;
 use super::standing::Standing;
-use super::{Members, NODES, form, routes};
+use super::{Members, NODES, form, growth, routes};
 use crate::drive::{Target, run_count};
 use crate::fault::failed;
 use crate::floor::Pins;
 use crate::measure::accounts::resident_bytes;
-use crate::measure::{Part, RunAs, ServerCounters};
+use crate::measure::{Part, RunAs, Sample, ServerCounters};
 use crate::subject::native::NativeNode;
 use crate::subject::{Crowd, Load, Node, Reader};
 use crate::sys;
+use flumen_model::NodeId;
+use flumen_model::cluster::Order;
 use flumen_model::error::{Code, Error, Result};
-use flumen_model::limits::{FILL_BYTES_PER_SECOND, Limits};
+use flumen_model::limits::Limits;
+use flumen_wire::{MetadataRequest, ReplicasRequest};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +28,18 @@ use tokio::runtime::Builder;
 /// A leader is known soon, unless the machine has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// What a move that was taken back has copied must be gone before the next part.
+const DELETED_WITHIN: Duration = Duration::from_secs(1);
+
+/// What there is beside the three.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    Plain,
+    /// Ways between them that can be slowed.
+    WithWays,
+    /// A node that has joined.
+    WithFourth,
+}
 
 /// See the head of this file.
 pub(crate) struct Trio {
@@ -43,15 +58,18 @@ impl Trio {
         dir: &Path,
         members: &Arc<dyn Members>,
         pins: Pins,
-        has_ways: bool,
+        setup: Setup,
     ) -> Result<Arc<Trio>> {
-        let mut all = form::members(dir, 1)?;
-        let ways = if has_ways { Some(form::connect(&mut all)?) } else { None };
+        let count = NODES + usize::from(setup == Setup::WithFourth);
+        let mut all = form::members(dir, 1, count)?;
+        // A load stays with the leader that it has found.
+        all.iter_mut().for_each(|member| member.settings = &["auto_balance=false"]);
+        let ways = if setup == Setup::WithWays { Some(form::connect(&mut all)?) } else { None };
         let (kafka, native): (Vec<_>, Vec<_>) = all.iter().map(|one| (one.kafka, one.native)).unzip();
         let mut fleet = Fleet::new(members.clone(), all, None);
-        (0..NODES).try_for_each(|node| fleet.start(node))?;
-        (0..NODES).try_for_each(|node| fleet.wait_ready(node))?;
-        let pids = (0..NODES).filter_map(|node| fleet.pid(node)).collect();
+        (0..count).try_for_each(|node| fleet.start(node))?;
+        (0..count).try_for_each(|node| fleet.wait_ready(node))?;
+        let pids = (0..count).filter_map(|node| fleet.pid(node)).collect();
         let nodes = native.iter().map(|at| NativeNode::connect(&at.to_string())).collect::<Result<_>>()?;
         Ok(Arc::new(Trio { nodes, kafka, pids, pins, ways, fleet: Mutex::new(fleet) }))
     }
@@ -106,8 +124,8 @@ impl Trio {
         load: Load,
     ) -> Box<dyn Part> {
         Box::new(RunAs::new(part, move |part, length| {
-            let bytes =
-                Limits::production().cache_bytes as u64 + FILL_BYTES_PER_SECOND * (length.as_secs() + 1);
+            let bytes = Limits::production().cache_bytes as u64
+                + Limits::production().fill_bytes_per_second * (length.as_secs() + 1);
             let (leaders, mut producer) =
                 ([self.leader(&measured)?, self.leader(&load)?], self.producer(&load)?);
             let follower =
@@ -131,6 +149,59 @@ impl Trio {
             wait_until("the follower is whole again", || is_filled().map(|is_filled| !is_filled))
                 .map(|()| sample)
         }))
+    }
+
+    /// A part that runs while a replica of the topic of `load` moves to the node that has none; then the move is taken back. With
+    /// `counts_moved` it gives the bytes that were copied meanwhile, in the place of its own figures.
+    pub(crate) fn beside_move(
+        self: Arc<Self>,
+        part: Box<dyn Part>,
+        load: Load,
+        counts_moved: bool,
+    ) -> Box<dyn Part> {
+        Box::new(RunAs::new(part, move |part, length| {
+            let nodes = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives();
+            let topic = load.topic.to_owned();
+            let group = growth::ask(&nodes, &MetadataRequest { topics: vec![topic.clone()] })?.topics[0]
+                .partitions[0]
+                .group;
+            let placed = growth::ask(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
+            let free = (1..).map(NodeId).find(|node| placed.iter().all(|(has, _)| has != node));
+            let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
+            growth::order(&nodes, Order::Move(group, to.collect()))?;
+            let left = || Ok(growth::order(&nodes, Order::Look)?.bytes_left);
+            // The controller counts a few times a second: a figure is fresh when it has just changed.
+            let fresh = || {
+                let old = left()?;
+                wait_until("more is copied", || left().map(|now| now != old || now == 0))?;
+                Ok((left()?, Instant::now()))
+            };
+            let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
+            growth::order(&nodes, Order::Move(group, Vec::new()))?;
+            wait_until("the move is taken back", || {
+                Ok(growth::order(&nodes, Order::Look)?.moving.is_empty())
+            })?;
+            std::thread::sleep(DELETED_WITHIN);
+            match (after, counts_moved) {
+                (0, _) => {
+                    Err(Error::new(Code::Timeout, "the move was over before the measurement: run it again"))
+                }
+                (_, true) => Ok(Sample {
+                    bytes: before.saturating_sub(after),
+                    elapsed: ended - began,
+                    ..Sample::default()
+                }),
+                (_, false) => Ok(sample),
+            }
+        }))
+    }
+
+    /// Gives the topic of a load more than can be moved within a part's time.
+    pub(crate) fn stock(&self, load: &Load, length: Duration) -> Result<()> {
+        let mut producer = self.producer(load)?;
+        let bytes = Limits::production().fill_bytes_per_second * (2 * length.as_secs() + 6);
+        let requests = bytes / producer.bytes_per_request();
+        run_count(producer.as_mut(), load.in_flight.into(), requests).map(drop)
     }
 }
 
@@ -190,6 +261,6 @@ impl Node for Trio {
 
     fn kill(&self) -> Result<()> {
         let mut fleet = self.fleet.lock().unwrap_or_else(PoisonError::into_inner);
-        (0..NODES).try_for_each(|node| fleet.kill(node))
+        (0..self.nodes.len()).try_for_each(|node| fleet.kill(node))
     }
 }

@@ -1,17 +1,18 @@
 //! `bench replicated`: what a durable ack of three nodes costs, held against a bare leader with two bare followers; the same
-//! with one slow follower, and with one that is filled; and how long a dead leader's partitions take no records.
+//! with one slow follower, with one that is filled, and beside a move; and how long a dead leader's partitions take no records.
 
 use super::floor::floors;
 use super::node::{SINGLE, TURN};
 use crate::args::Common;
-use crate::cluster::{Failover, Members, Trio};
+use crate::cluster::{Failover, Members, Setup, Trio};
 use crate::floor::replicated::Replicated;
-use crate::limit::Limit;
+use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
 use crate::subject::Load;
 use crate::subject::parts::{Press, Scene};
 use flumen_model::error::{Code, Error, Result};
+use flumen_model::limits::Limits;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use std::time::Duration;
 const LATE: Duration = Duration::from_millis(20);
 /// What a follower misses. Retention must not take it away while it is fetched.
 const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..TURN };
+/// What moves.
+const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..TURN };
 /// The longest that a dead leader's partitions may take no records, in microseconds: the median, and nearly all.
 const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
@@ -30,8 +33,8 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let stage = &ground.stage;
-    let start = |name: &str, has_ways| {
-        let trio = Trio::start(&stage.path().join(name), members, stage.pins, has_ways)?;
+    let start = |name: &str, setup| {
+        let trio = Trio::start(&stage.path().join(name), members, stage.pins, setup)?;
         let scene = Scene { stage: stage.clone(), node: trio.clone(), suffix: String::new() };
         scene.turn_journal(&TURN, 1.0)?;
         Ok((trio, scene))
@@ -41,15 +44,28 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
     // What a fill costs anybody who shares its disk and CPUs.
     let bystander = Box::new(floor.again_as("floor_filled"));
     parts.push(Box::new(floor));
-    let (trio, scene) = start("direct", false)?;
+    let (trio, scene) = start("direct", Setup::Plain)?;
     parts.push(scene.produce("replicated", SINGLE, Press::Window));
     parts.push(trio.clone().beside_fill(bystander, SINGLE, MISSED));
     parts.push(trio.beside_fill(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
     if common.wants(&["all_well", "one_slow"]) {
-        let (trio, scene) = start("slowed", true)?;
+        let (trio, scene) = start("slowed", Setup::WithWays)?;
         parts.push(scene.produce("all_well", SINGLE, Press::Window));
         let part = scene.produce("one_slow", SINGLE, Press::Window);
         parts.push(trio.beside_slow(part, SINGLE, LATE));
+    }
+    if common.wants(&["still", "moving", "full", "full_moving", "moved"]) {
+        let (trio, scene) = start("four", Setup::WithFourth)?;
+        trio.stock(&MOVED, common.seconds)?;
+        let beside = |name, load, counts_moved| {
+            trio.clone().beside_move(scene.produce(name, load, Press::Window), MOVED, counts_moved)
+        };
+        parts.extend([scene.produce("still", SINGLE, Press::Window), beside("moving", SINGLE, false)]);
+        parts.extend([
+            scene.produce("full", TURN, Press::Window),
+            beside("full_moving", TURN, false),
+            beside("moved", TURN, true),
+        ]);
     }
     parts.push(Box::new(Failover::new(stage, members)));
     let [half, most] = RESUMED_US_MAX;
@@ -65,6 +81,14 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
             Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),
             Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
             Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
+            Limit::at_most("moving", Figure::P99, 3.0, "still"),
+            Limit::at_most("full_moving", Figure::P99, 3.0, "full"),
+            Limit::at_least(
+                "moved",
+                Figure::Bytes,
+                Limits::production().fill_bytes_per_second as f64 / 2.0,
+                vec![Base::One],
+            ),
             Limit::most("leader_killed", Figure::P50, half),
             Limit::most("leader_killed", Figure::P99, most),
         ],

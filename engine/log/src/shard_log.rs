@@ -7,6 +7,7 @@ mod fill;
 mod install;
 mod large;
 mod open;
+mod removal;
 mod space;
 mod spreader;
 
@@ -15,7 +16,7 @@ use crate::group_log::GroupLog;
 use crate::group_state::{Damaged, GroupState};
 use crate::journal::{Durable, Journal, Ticket};
 use crate::recovery::Lost;
-use crate::segment::{self, OpenFiles, ReadBudget, Segments, SegmentsSpec};
+use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_io::local::Notify;
@@ -278,6 +279,21 @@ impl<H: Host> ShardLog<H> {
         self.room.notified().await;
     }
 
+    /// Waits until all that is queued now is durable, or the log closes.
+    pub async fn written(&self) {
+        let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
+        while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
+            && !self.closing.get()
+        {
+            self.room.notified().await;
+        }
+    }
+
+    /// Whether the directory belongs to a cluster.
+    pub fn is_member(&self) -> bool {
+        self.is_member.get()
+    }
+
     /// Starts a group at its birth point. Durable before any Ready that is written after this.
     pub fn create_group(
         &self,
@@ -492,58 +508,6 @@ impl<H: Host> ShardLog<H> {
         let mut stats = self.stats.get();
         change(&mut stats);
         self.stats.set(stats);
-    }
-
-    /// Forgets a group: its frames need no checkpoint any more. To a cluster's member it may come back as another replica.
-    /// Its files go with [`ShardLog::delete_topic`].
-    pub fn remove_group(&self, group: GroupId) {
-        if let Some(log) = self.groups.borrow_mut().remove(&group) {
-            log.remove();
-            // Another replica of the group must not hear that these are durable.
-            self.in_flight.borrow_mut().retain(|(_, what)| what.group() != group);
-            let cached = log.segments().map_or(0, Segments::cached_bytes);
-            tracing::debug!(group = group.0, cached, "group forgotten");
-            if self.is_member.get() {
-                // Else what is left of it would look like a lost replica when the group comes back.
-                let ticket = self.journal.append_lazy([frames::of_reset(group, self.next_checkpoint())]);
-                self.removal.set(Some(ticket));
-            }
-        }
-        self.checkpoint_wake.notify_all();
-    }
-
-    /// Moves a deleted topic's files into the trash, durably, then shrinks them away at a gentle pace. May be
-    /// repeated.
-    pub async fn delete_topic(&self, topic: TopicId) -> Result<()> {
-        let (topic, trash) = (self.spec.topic_dir(topic), self.spec.trash_dir());
-        self.space.note(segment::delete_all(&self.host, &self.open_files, &topic, &trash).await)
-    }
-
-    /// Moves a partition's files into the trash, durably, before its group comes back as another replica; and says whether it had
-    /// any. Waits until the journal says for good that the replica before is removed, or a start would miss them.
-    pub async fn discard_partition(&self, topic: TopicId, partition: PartitionNumber) -> Result<bool> {
-        while self.removal.get().is_some() {
-            self.room.notified().await;
-        }
-        let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
-        let moved = segment::move_to_trash(&self.host, &self.open_files, &partition, &trash).await;
-        self.space.note(moved).map(|doomed| doomed.is_some())
-    }
-
-    /// The topics that have files here.
-    ///
-    /// # Errors
-    /// What the filesystem says.
-    pub async fn stored_topics(&self) -> Result<Vec<TopicId>> {
-        let entries = segment::list(&self.host, &self.open_files, &self.spec.dir.join("t")).await?;
-        let topic = |entry: &PathBuf| entry.file_name()?.to_str()?.parse().ok().map(TopicId);
-        Ok(entries.iter().filter_map(topic).collect())
-    }
-
-    /// Finishes deletions that a crash cut short.
-    pub async fn empty_trash(&self) -> Result<()> {
-        let emptied = segment::empty_trash(&self.host, &self.open_files, &self.spec.trash_dir()).await;
-        self.space.note(emptied)
     }
 
     /// Ends writer, spreader and checkpointer once the journal has written what it has.

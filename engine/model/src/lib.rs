@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+pub mod cluster;
 mod compression;
 pub mod copy;
 pub mod error;

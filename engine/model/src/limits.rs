@@ -100,6 +100,16 @@ pub struct Limits {
     pub group_retention_ms: u64,
     /// So often a node of a cluster reads all that it has stored, to find rot; 0 never.
     pub scrub_every_ms: u64,
+    /// A shard fetches no more than this in a second of the records that its replicas lack: what is written now goes first.
+    pub fill_bytes_per_second: u64,
+    /// The controller begins no further move while those under way have so much to copy; one always may.
+    pub moving_bytes_max: u64,
+    /// The replicas of a node that has been away for so long are made anew on others; 0 never.
+    pub replace_after_ms: u64,
+    /// Replicas of topics that name no number, as far as there are nodes: 1 or 3.
+    pub default_replicas: usize,
+    /// A node that joins, or comes back emptied, takes its share without an order.
+    pub auto_balance: bool,
     /// Free bytes below which a warning is logged.
     pub disk_warn_bytes: u64,
     /// Free bytes below which users' records are refused.
@@ -143,6 +153,11 @@ impl Limits {
             group_first_delay_ms: 3_000,
             group_retention_ms: 7 * 24 * 3_600_000,
             scrub_every_ms: 7 * 24 * 3_600_000,
+            fill_bytes_per_second: 64 << 20,
+            moving_bytes_max: 4 << 30,
+            replace_after_ms: 15 * 60_000,
+            default_replicas: REPLICAS_MAX,
+            auto_balance: true,
             disk_warn_bytes: 8 << 30,
             disk_refuse_bytes: 2 << 30,
             disk_reserve_bytes: 1 << 30,
@@ -187,6 +202,8 @@ impl Limits {
             group_session_ms_min: 100,
             group_first_delay_ms: 50,
             scrub_every_ms: 2_000,
+            moving_bytes_max: 4 << 20,
+            replace_after_ms: 5_000,
             disk_warn_bytes: 3 << 20,
             disk_refuse_bytes: 2 << 20,
             disk_reserve_bytes: 1 << 20,

@@ -2,7 +2,7 @@
 //! nodes can read it. There is no way back: older releases are refused from then on, by the other nodes and by the directories.
 
 use super::{Control, closing};
-use crate::metadata::{Command, Metadata, MetadataView};
+use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
 use crate::shard::Shard;
 use flumen_io::Host;
 use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// A disk that did not take a feature on is tried again after this long.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// Within so long after a feature was finalized, no node speaks any more with one that lacks it.
+const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
 
 /// What another node can read, a feature bit each; none of one that was not heard of.
 type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
@@ -29,9 +32,9 @@ impl<H: Host> Control<H> {
     }
 
     /// Refuses features that some node cannot read, or may not.
-    fn check_readers(&self, view: &MetadataView, features: u64) -> Result<()> {
+    fn check_readers<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
         let (mut older, mut silent) = (Vec::new(), Vec::new());
-        for node in view.nodes().iter().filter(|node| node.id != self.node) {
+        for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
             let known = self.readers.0.get().and_then(|features_of| features_of(node.id));
             match known.filter(|_| !node.away) {
                 Some(known) if features & !known == 0 => {}
@@ -85,11 +88,48 @@ impl<H: Host> Shard<H> {
         let view = control.metadata.read(Metadata::view)?;
         let features = features & !view.features();
         if features != 0 {
-            control.check_readers(&view, features)?;
+            control.check_readers(view.nodes().iter(), features)?;
             self.command(&Command::FinalizeFeatures { features }).await?;
         }
         let version = control.metadata.with(|metadata| metadata.view().version());
         control.all_follow(version, &self.closing).await
+    }
+
+    /// Turns on all that this release can do.
+    ///
+    /// # Errors
+    /// As [`Shard::finalize`].
+    pub async fn finalize_all(&self) -> Result<()> {
+        self.finalize(FEATURES_KNOWN & !FEATURES_OF_MEMBERS).await
+    }
+
+    /// What this release can do and the cluster has not turned on.
+    pub fn unfinalized(&self) -> impl Iterator<Item = Feature> {
+        Feature::finalized(!self.view.borrow().features())
+    }
+
+    /// Turns moves on. Nodes that are away are not waited for, since it may be they that shall be replaced: with an older release
+    /// they are told to upgrade when they return.
+    ///
+    /// # Errors
+    /// As [`Shard::finalize`].
+    pub async fn take_on_moves(&self) -> Result<()> {
+        let (control, features) = (self.control_or_refuse()?, Feature::Moves as u64);
+        let view = control.metadata.read(Metadata::view)?;
+        if !view.is_cluster() {
+            return Err(Error::new(
+                Code::InvalidRequest,
+                "this node is alone: start it with --peer, and others with --join",
+            ));
+        }
+        if !view.has_moves() {
+            control.check_readers(view.nodes().iter().filter(|node| !node.away), features)?;
+            self.command(&Command::FinalizeFeatures { features }).await?;
+            if view.nodes().iter().any(|node| node.away) {
+                self.host.sleep(SHUT_OUT_WITHIN).await;
+            }
+        }
+        Ok(())
     }
 
     /// Has the directory take on what the cluster has finalized, before this shard writes anything that needs it.

@@ -72,6 +72,7 @@ impl<H: Host> Shard<H> {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Command> {
         let name = TopicName::new(name)?;
+        let replicas = if (replicas, self.limits.default_replicas) == (-1, 1) { 1 } else { replicas };
         let settings = whole(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,

@@ -38,7 +38,7 @@ impl<H: Host> Partition<H> {
         if self.follows() {
             return not_leader();
         }
-        if !is_alone(&self.log) && self.log.has_holes() {
+        if self.log.has_holes() {
             return Err(Error::new(
                 Code::NotReady,
                 "the partition's leader lacks records, and another one will take over: ask again after a moment",
@@ -89,8 +89,10 @@ impl<H: Host> Partition<H> {
     /// Whether a majority has answered so lately that it cannot have another leader.
     fn has_quorum(&self) -> bool {
         self.driver.borrow().as_ref().is_some_and(|driver| {
-            let voters = &driver.conf().voters;
-            2 * driver.answering().filter(|id| voters.contains(id)).count() > voters.len()
+            driver
+                .conf()
+                .electorates()
+                .all(|voters| 2 * driver.answering().filter(|id| voters.contains(id)).count() > voters.len())
         })
     }
 

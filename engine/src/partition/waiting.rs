@@ -32,6 +32,8 @@ pub(super) struct Waiting {
     appends: RefCell<VecDeque<Waiter>>,
     /// Repeats whose original is still in flight; rare.
     repeats: RefCell<Vec<Waiter>>,
+    /// Committed, and waiting for more disks than that took.
+    held: RefCell<VecDeque<(Index, Appended, Ack)>>,
 }
 
 impl Waiting {
@@ -52,9 +54,29 @@ impl Waiting {
         !self.appends.borrow().is_empty() || !self.repeats.borrow().is_empty()
     }
 
-    /// An entry is committed and can be read.
-    pub(super) fn committed(&self, entry: &Entry) {
-        self.take_while(|waiter| waiter.index <= entry.index, |waiter| waiter.answer(entry));
+    /// An entry is committed and can be read. That is enough, unless its topic `wants_more`.
+    pub(super) fn committed(&self, entry: &Entry, wants_more: impl Fn() -> bool) {
+        let answer = |waiter: Waiter| match waiter.early && waiter.term == entry.term && wants_more() {
+            true => self.hold(waiter.index, waiter.appended, waiter.ack),
+            false => waiter.answer(entry),
+        };
+        self.take_while(|waiter| waiter.index <= entry.index, answer);
+    }
+
+    /// A batch is committed, and its ack waits until more replicas have everything up to an index.
+    pub(super) fn hold(&self, index: Index, appended: Appended, ack: Ack) {
+        self.held.borrow_mut().push_back((index, appended, ack));
+    }
+
+    /// Answers those that are held, in order, as far as there is an `outcome` for their index.
+    pub(super) fn release(&self, outcome: impl Fn(Index) -> Option<Result<()>>) {
+        loop {
+            let Some(outcome) = self.held.borrow().front().and_then(|(index, ..)| outcome(*index)) else {
+                return;
+            };
+            let (_, appended, ack) = self.held.borrow_mut().pop_front().expect("it was looked at");
+            ack.done(outcome.map(|()| appended));
+        }
     }
 
     /// Everything that was proposed is in the journal's queue. What wants the leader's stable storage holds up those behind
@@ -78,13 +100,14 @@ impl Waiting {
 
     /// Nobody here can say any more what becomes of what they wait for.
     pub(super) fn refuse(&self, error: &Error) {
+        self.release(|_| Some(Err(error.clone())));
         let (appends, repeats) = self.take();
         appends.into_iter().chain(repeats).for_each(|waiter| waiter.ack.done(Err(error.clone())));
     }
 
     /// Lets go of all, and tells nobody.
     pub(super) fn forget(&self) {
-        drop(self.take());
+        drop((self.take(), self.held.take()));
     }
 
     fn take(&self) -> (VecDeque<Waiter>, Vec<Waiter>) {

@@ -161,7 +161,7 @@ impl<H: Host> Shard<H> {
         let mut machines = Machines::new(&limits);
         let recovered = recovery::recover(&host, config.log, &mut machines).await?;
         let is_control = id.0 == 0;
-        if config.members != [config.node] {
+        if config.members != [config.node] || recovered.log.is_member() {
             // A follower takes what its leader has taken. Versions that know no such batches refuse the directory anyway.
             recovered.log.journal().take_large();
         }
@@ -184,15 +184,19 @@ impl<H: Host> Shard<H> {
             copies: Copies::default(),
             news: News::default(),
             timed: RefCell::default(),
+            clocked: RefCell::default(),
+            ways: RefCell::default(),
             awake_at: Cell::new(None),
             timed_more: Notify::new(),
             resting: RefCell::default(),
+            heartbeats: Cell::new(0),
             watch: Watch::default(),
             dirty: RefCell::default(),
             committed: RefCell::default(),
             slab: RefCell::new(BytesMut::new()),
             unflushed_bytes: Cell::new(0),
             retiring: RefCell::default(),
+            discarded: RefCell::default(),
             purging: RefCell::default(),
             progress: Notify::new(),
             closing: Cell::new(false),

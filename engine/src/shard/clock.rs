@@ -62,6 +62,9 @@ struct Asks {
 impl<H: Host> Shard<H> {
     /// Gives a group the time that it needs. `asks`: it shall lead first.
     pub(super) fn keep_time(&self, group: GroupId, asks: bool) {
+        if !self.clocked.borrow_mut().insert(group) {
+            return;
+        }
         let now = self.now_ticks();
         let asks = asks.then_some(Asks { at: now + ASK_AGAIN_TICKS, again: ASK_AGAIN_TICKS });
         self.timed.borrow_mut().push(Timed {
@@ -94,6 +97,7 @@ impl<H: Host> Shard<H> {
 
     /// A group is gone, and may come back as another replica.
     pub(super) fn forget_time(&self, group: GroupId) {
+        self.clocked.borrow_mut().remove(&group);
         self.resting.borrow_mut().remove(&group);
         self.timed.borrow_mut().retain(|timed| timed.group != group);
     }
@@ -178,7 +182,9 @@ impl<H: Host> Shard<H> {
     /// nothing its vote never counts.
     fn candidacy(&self, log: &GroupLog<H>, leaderless_ticks: u64) -> Candidacy {
         let has_room = self.has_room() || log.group().is_state();
-        match (self.disk(), log.is_whole()) {
+        // A newcomer has nothing, and does not know yet what it lacks.
+        let has_begun = log.state().start.index > Index(0);
+        match (self.disk(), log.is_whole() && has_begun) {
             (Disk::Hangs, _) => Candidacy::Never,
             (_, false) if leaderless_ticks < LACKING_PATIENCE_TICKS => Candidacy::Never,
             (Disk::Works, true) if has_room => Candidacy::Willing,

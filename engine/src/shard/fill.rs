@@ -3,13 +3,14 @@
 
 use super::Shard;
 use super::install::ANSWER_WITHIN;
+use crate::metadata::Side;
 use crate::partition::Partition;
 use crate::replicated::Records;
-use flumen_io::Host;
 use flumen_io::local::timeout;
+use flumen_io::{Host, Mono};
 use flumen_log::{Filling, GroupLog};
 use flumen_model::batch::Batches;
-use flumen_model::limits::{FILL_BYTES_PER_SECOND, FILL_PIECE_BYTES};
+use flumen_model::limits::FILL_PIECE_BYTES;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -79,23 +80,23 @@ impl<H: Host> Shard<H> {
             && !partition.closed.get()
             && !self.closing.get()
         {
+            let began = self.host.now();
             let piece = async {
                 let Records { runs, end } = self.ask_others(partition, range, failures).await?;
                 self.log.rewrite(&partition.log, range, (&runs, end)).await?;
                 Ok(runs.iter().map(|run| run.len()).sum())
             };
-            let pause = match piece.await {
+            match piece.await {
                 Ok(bytes) => {
                     failures = 0;
-                    pause_behind(bytes)
+                    self.pause_behind(partition, bytes, began).await;
                 }
                 Err(error) if failures == FAILURES_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
-                    ASK_AGAIN
+                    self.host.sleep(ASK_AGAIN).await;
                 }
-            };
-            self.host.sleep(pause).await;
+            }
         }
         Ok(())
     }
@@ -103,26 +104,27 @@ impl<H: Host> Shard<H> {
     async fn fill(self: &Rc<Self>, partition: &Partition<H>) -> Result<()> {
         self.mend(partition).await?;
         let mut filling = self.log.begin_fill(&partition.log).await;
-        let mut failures = 0;
+        // Whoever has answered is asked again: another one may be a newcomer too, or dead.
+        let (mut failures, mut turn) = (0, 0);
         while let Some(range) = filling.wanted()
             && !partition.closed.get()
             && !self.closing.get()
         {
-            let pause = match self.fill_piece(partition, &mut filling, range, failures).await {
+            let began = self.host.now();
+            match self.fill_piece(partition, &mut filling, range, turn).await {
                 Ok(bytes) => {
                     failures = 0;
-                    pause_behind(bytes)
+                    self.pause_behind(partition, bytes, began).await;
                 }
                 Err(error) if failures == FAILURES_MAX => {
                     self.log.join(&filling, &**self).await?;
                     return Err(error);
                 }
                 Err(_) => {
-                    failures += 1;
-                    ASK_AGAIN
+                    (failures, turn) = (failures + 1, turn + 1);
+                    self.host.sleep(ASK_AGAIN).await;
                 }
-            };
-            self.host.sleep(pause).await;
+            }
         }
         if partition.closed.get() || self.closing.get() {
             return Ok(());
@@ -142,7 +144,11 @@ impl<H: Host> Shard<H> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let Records { runs, end } = self.ask_others(partition, range, turn).await?;
+        let is_given_up = self.copies.given_up.borrow().contains(&partition.group());
+        let Records { runs, end } = match is_given_up {
+            true => Records { runs: Vec::new(), end: range.1 },
+            false => self.ask_others(partition, range, turn).await?,
+        };
         self.log.fill(filling, (&runs, end), &**self).await?;
         Ok(runs.iter().map(|run| run.len()).sum())
     }
@@ -155,16 +161,46 @@ impl<H: Host> Shard<H> {
         turn: usize,
     ) -> Result<Records> {
         let nobody = || Error::new(Code::NotReady, "no other replica answers");
-        let (others, sources) = (partition.others(), self.copies.sources.borrow().clone());
+        let (mut others, sources, view) =
+            (partition.others(), self.copies.sources.borrow().clone(), self.view());
+        let moving = view.partition(partition.group()).and_then(|(_, placed)| placed.moving.as_ref());
+        others.sort_by_key(|place| {
+            (
+                view.node(place.0).is_some_and(|node| node.away),
+                moving.is_some_and(|moving| !moving.before.contains(place)),
+            )
+        });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(nobody)?;
         let asked = sources.ok_or_else(nobody)?.records(at, partition.group(), range);
         timeout(&self.host, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
     }
-}
 
-/// What is written now goes first.
-fn pause_behind(bytes: usize) -> Duration {
-    Duration::from_micros(bytes as u64 * 1_000_000 / FILL_BYTES_PER_SECOND)
+    /// What is left of the time that a piece may take: what is written now goes first.
+    fn time_for(&self, group: GroupId, bytes: usize, began: Mono) -> Duration {
+        let rate = self.throttle(group).unwrap_or(u64::MAX).min(self.limits.fill_bytes_per_second).max(1);
+        Duration::from_micros(bytes as u64 * 1_000_000 / rate).saturating_sub(self.host.now().since(began))
+    }
+
+    /// Waits behind a piece. A throttle may be lifted meanwhile, or the replica be let go.
+    async fn pause_behind(&self, partition: &Partition<H>, bytes: usize, began: Mono) {
+        while !partition.closed.get() && !self.closing.get() {
+            match self.time_for(partition.group(), bytes, began) {
+                Duration::ZERO => return,
+                left => self.host.sleep(left.min(ASK_AGAIN)).await,
+            }
+        }
+    }
+
+    /// This shard's part of what Kafka's tools allow a partition that moves, in bytes a second.
+    fn throttle(&self, group: GroupId) -> Option<u64> {
+        let view = self.view.borrow();
+        let (moving, own) = (view.partition(group)?.1.moving.as_ref()?, view.node(self.node)?);
+        let givers = moving.before.iter().filter_map(|(node, _)| view.node(*node));
+        let rates = givers
+            .map(|node| node.throttles[Side::Leader as usize])
+            .chain([own.throttles[Side::Follower as usize]]);
+        rates.filter(|rate| *rate > 0).min().map(|rate| rate / u64::from(own.shards))
+    }
 }
 
 /// How far the records from an offset on are here without a gap that others may have filled.

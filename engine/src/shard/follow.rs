@@ -50,12 +50,14 @@ pub(super) struct Birth {
     start: Point,
     /// What is known of it, if it was here once.
     lost: Option<Lost>,
+    /// It came into the world with its topic.
+    is_first: bool,
 }
 
 impl Birth {
-    /// Whether it is a new replica of a group that others have.
+    /// Whether it is a new replica of a group that had others before.
     pub(super) fn joins(&self) -> bool {
-        self.start == Point::default() && self.lost.is_none()
+        !self.is_first && self.lost.is_none()
     }
 }
 
@@ -79,6 +81,8 @@ impl<H: Host> Shard<H> {
             false => self.partitions(),
         };
         gone.retain(|one| !(wanted.contains(&one.group()) || self.strangers.borrow().contains(&one.group())));
+        let retired = self.retired_in(&view, &before);
+        gone.retain(|one| !retired.iter().any(|retired| retired.is(one)));
         let strangers: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.group())).collect();
         self.keep_strangers(&strangers, view.is_cluster())?;
         *self.view.borrow_mut() = view;
@@ -86,6 +90,7 @@ impl<H: Host> Shard<H> {
             self.let_go(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
             self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
         }
+        self.retire(&retired).await?;
         // What comes after a loss is told by the ids of the replicas that were born before.
         fresh.sort_unstable_by_key(|birth| birth.replica);
         self.make_way(&fresh).await?;
@@ -102,7 +107,7 @@ impl<H: Host> Shard<H> {
     fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<GroupId>, fresh: &mut Vec<Birth>) {
         let settings = Rc::new(self.settings_of(topic));
         for partition in &topic.partitions {
-            let Some(replica) = partition.on(self.node).filter(|replica| replica.shard == self.id) else {
+            let Some(replica) = partition.at((self.node, self.id)) else {
                 continue;
             };
             let (group, number, replica) = (partition.group, partition.number, replica.id);
@@ -111,19 +116,21 @@ impl<H: Host> Shard<H> {
                 continue;
             }
             let (settings, replicas) = (settings.clone(), partition.replicas.clone());
+            let is_born = partition.born.ids().any(|first| first == replica);
+            let is_first = is_born && partition.leader_epoch_base == 0;
             match self.partitions.borrow().get(&group) {
-                Some(known) if known.log.state().replica >= replica || replicas.len() == 1 => {
+                Some(known) if known.log.state().replica >= replica || is_first => {
                     known.set_settings(settings);
                     known.set_replicas(replicas);
                 }
                 known => {
-                    let start = match partition.born.ids().any(|first| first == replica) {
+                    let start = match is_born {
                         true => birth_point(partition.born.ids(), partition.leader_epoch_base),
                         false => Point::default(),
                     };
-                    // The traces of a group that is here are those of the replica before.
-                    let lost =
-                        self.traces.lost(group, replica, !self.has_view.get()).filter(|_| known.is_none());
+                    // The traces of a group that is here, or comes back while the shard runs, are those of the replica before.
+                    let are_its_own = known.is_none() && (is_first || !self.has_view.get());
+                    let lost = self.traces.lost(group, replica, !self.has_view.get()).filter(|_| are_its_own);
                     fresh.push(Birth {
                         group,
                         topic: topic.id,
@@ -133,6 +140,7 @@ impl<H: Host> Shard<H> {
                         settings,
                         start,
                         lost,
+                        is_first,
                     });
                 }
             }
@@ -171,8 +179,10 @@ impl<H: Host> Shard<H> {
             while !self.admits(AT_ONCE * 1024) {
                 self.wait_room().await;
             }
-            let made: Vec<_> = some.iter().map(|birth| self.create(birth)).collect();
+            let mut made: Vec<_> = some.iter().map(|birth| self.create(birth)).collect();
             self.flush();
+            // Nobody waits for those that move in.
+            made.retain(|one| one.log.state().start != Point::default());
             self.wait_led(&made, until).await?;
         }
         Ok(())
@@ -239,7 +249,7 @@ impl<H: Host> Shard<H> {
         (log, self.drive(group, replica, restored))
     }
 
-    /// A driver at work. A sole voter campaigns at once, leads as soon as its term is durable, and needs no time.
+    /// A driver at work. A sole voter campaigns at once, leads as soon as its term is durable, and needs no time unless others learn.
     pub(super) fn drive(&self, group: GroupId, replica: ReplicaId, restored: Restored) -> Driver {
         let conf = &restored.start.conf;
         let place = conf.voters.iter().position(|voter| *voter == replica).unwrap_or(conf.voters.len());
@@ -255,9 +265,11 @@ impl<H: Host> Shard<H> {
             ..Config::new(replica, self.seed ^ group.0)
         };
         let mut driver = Driver::new(config, restored);
-        match driver.is_sole_voter() {
-            true => driver.campaign(0),
-            false => self.keep_time(group, leads_first),
+        if driver.is_sole_voter() {
+            driver.campaign(0);
+        }
+        if !driver.conf().is_of(&[replica], &[]) {
+            self.keep_time(group, leads_first);
         }
         driver
     }

@@ -19,9 +19,7 @@ impl<H: Host> Shard<H> {
     /// Has other nodes lead the groups that this shard leads, as far as they can. Returns when that is so, or took too long.
     pub async fn hand_over(&self) {
         let mut groups: Vec<GroupId> = self.partitions().iter().map(|partition| partition.group()).collect();
-        if self.control.is_some() {
-            groups.extend([GroupId::METADATA, GroupId::POSITIONS]);
-        }
+        groups.extend(self.state_groups());
         let leaving = async {
             loop {
                 groups.retain(|group| {

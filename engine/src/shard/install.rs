@@ -10,7 +10,7 @@ use flumen_io::local::timeout;
 use flumen_log::{GroupLog, GroupState, Image, LogEvents};
 use flumen_model::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
-use flumen_replication::{Message, Ready};
+use flumen_replication::{Candidacy, Message, Ready};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -41,6 +41,8 @@ pub(crate) struct Copies {
     pub(super) lacking: RefCell<BTreeSet<GroupId>>,
     /// Groups whose replica here is damaged, and has lately heard from a leader.
     pub(super) led_elsewhere: RefCell<BTreeSet<GroupId>>,
+    /// Groups whose missing records nobody has any more, and a person has given up.
+    pub(super) given_up: RefCell<BTreeSet<GroupId>>,
     /// The one that is being filled, or was last; and whether one is.
     pub(super) filled: Cell<(GroupId, bool)>,
 }
@@ -179,6 +181,7 @@ impl<H: Host> Shard<H> {
         driver.step(sign.with_point(&state.start));
         while let Some(mut ready) = driver.take_ready() {
             if ready.write.point.is_some() {
+                driver.set_candidacy(Candidacy::Never);
                 self.copies.installs.borrow_mut().insert(log.group(), Install::Writes);
                 self.send(replica, std::mem::take(&mut ready.send));
                 return Ok(Some((log.clone(), ready)));

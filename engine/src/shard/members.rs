@@ -1,42 +1,163 @@
 //! Leaders bring their groups to the replicas that the metadata want. Metadata say who shall be there, a group's own log who is;
 //! each step may be lost, and is then made again by whoever leads.
+//!
+//! A leader must never go by older metadata than one before it did: it would count on replicas that are being deleted. So in each
+//! term it first asks the controller how new they must be.
 
 use super::Shard;
-use crate::replicated::Replicated;
+use crate::metadata::{MetadataView, Node, NodeState, Replica};
+use crate::replicated::{Answer, Replicated, Role};
 use flumen_io::Host;
+use flumen_io::local::timeout;
 use flumen_model::GroupId;
-use flumen_replication::{Driver, ReplicaId};
+use flumen_replication::{Driver, Index, ReplicaId, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked whether there is a step to make.
+/// How often all groups are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Those that are on their way make up to so many steps in that time.
+const STEPS: u32 = 10;
 /// So many groups are looked at before others have their turn on this core.
 const AT_ONCE: usize = 128;
 /// So many looks go by between two lines in the log.
 const TELL_EVERY: u32 = 60;
+/// So long the controller's answer is waited for.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// What the metadata want of a group.
+struct Aim {
+    voters: Vec<ReplicaId>,
+    learners: Vec<ReplicaId>,
+    /// Its name, where the controller waits for it to let somebody go.
+    ticket: Option<u64>,
+}
+
+impl Aim {
+    fn of(view: &MetadataView, group: GroupId) -> Option<Aim> {
+        if group.is_state() {
+            let nodes = view.nodes().iter();
+            let voters = nodes.clone().filter(|node| node.votes).map(Node::state_replica).collect();
+            let learners = nodes.clone().filter(|node| !node.votes && node.state != NodeState::Lost);
+            let ticket = (view.size() < nodes.len()).then(|| view.voters_ticket());
+            return view.is_cluster().then(|| Aim {
+                voters,
+                learners: learners.map(Node::state_replica).collect(),
+                ticket,
+            });
+        }
+        let (_, placed) = view.partition(group)?;
+        let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id).collect();
+        let (voters, learners) = placed.wanted().split_at(placed.voters().len());
+        Some(Aim {
+            voters: ids(voters),
+            learners: ids(learners),
+            ticket: placed.moving.as_ref().map(|moving| moving.ticket),
+        })
+    }
+
+    fn is_over(&self, driver: &Driver) -> bool {
+        self.ticket.is_none() && driver.conf().is_of(&self.voters, &self.learners)
+    }
+}
+
+/// How far a leader has come with its group.
+#[derive(Clone, Copy)]
+pub(super) struct Way {
+    term: Term,
+    /// The oldest metadata that it may go by, once it knows.
+    version_min: Option<u64>,
+    /// The aim that is reached, and an entry behind that. Once this is committed, those who have left are needed no more.
+    fence: Option<(u64, Index)>,
+}
+
+impl Way {
+    /// Its fence, if that is committed.
+    pub(super) fn fence(&self, driver: &Driver) -> Option<(u64, Index)> {
+        self.fence.filter(|(_, index)| {
+            driver.is_leader() && driver.term() == self.term && *index <= driver.commit()
+        })
+    }
+}
 
 impl<H: Host> Shard<H> {
-    /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
-    pub async fn run_members(self: Rc<Self>) {
+    /// Does what the head of this file says, until the shard ends. For nodes of a cluster. `newest_version` asks the controller for
+    /// [`Shard::newest_version`].
+    pub async fn run_members(self: Rc<Self>, newest_version: impl Fn() -> Answer<u64>) {
         while !self.closing.get() {
-            self.host.sleep(LOOK_EVERY).await;
-            let view = self.view();
-            for some in self.partitions().chunks(AT_ONCE) {
-                for partition in some {
-                    if let Some((_, placed)) = view.partition(partition.group()) {
-                        self.approach(&**partition, placed.replicas.iter().map(|replica| replica.id));
-                    }
-                }
-                self.host.yield_now().await;
+            self.find_ways().await;
+            if self.ways.borrow().is_empty() {
+                self.host.sleep(LOOK_EVERY).await;
+                continue;
             }
-            if let Some(control) = self.control().filter(|_| view.is_cluster()) {
-                let wanted = || view.nodes().iter().map(|node| node.state_replica());
-                self.approach(&control.metadata, wanted());
-                self.approach(&control.positions, wanted());
+            if self.ways.borrow().values().any(|way| way.version_min.is_none())
+                && let Ok(Ok(version)) = timeout(&self.host, ANSWER_WITHIN, newest_version()).await
+            {
+                self.ways
+                    .borrow_mut()
+                    .values_mut()
+                    .for_each(|way| way.version_min = way.version_min.or(Some(version)));
             }
-            self.flush();
+            for _ in 0..STEPS {
+                self.ways
+                    .borrow_mut()
+                    .retain(|group, way| self.with_group(*group, |one| self.step(one, way)) == Some(true));
+                self.flush();
+                self.host.sleep(LOOK_EVERY / STEPS).await;
+            }
         }
+    }
+
+    async fn find_ways(&self) {
+        for some in self.partitions().chunks(AT_ONCE) {
+            let now = self.host.now();
+            for partition in some.iter().filter(|partition| !partition.closed.get()) {
+                partition.load.look(now);
+                if partition.log.has_holes() {
+                    // It may be alone by now, and is filled only when it is given time.
+                    self.keep_time(partition.group(), false);
+                }
+                self.find_way(&**partition);
+            }
+            self.host.yield_now().await;
+        }
+        if let Some(control) = self.control() {
+            self.find_way(&control.metadata);
+            self.find_way(&control.positions);
+        }
+    }
+
+    fn find_way(&self, replica: &dyn Replicated<H>) {
+        let (driver, group) = (replica.driver().borrow(), replica.log().group());
+        if let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader())
+            && Aim::of(&self.view.borrow(), group).is_some_and(|aim| !aim.is_over(driver))
+        {
+            self.ways.borrow_mut().entry(group).or_insert(Way {
+                term: driver.term(),
+                version_min: None,
+                fence: None,
+            });
+        }
+    }
+
+    /// Makes the next step, if there is one now. Says whether there may be more.
+    fn step(&self, replica: &dyn Replicated<H>, way: &mut Way) -> bool {
+        let (mut driver, view) = (replica.driver().borrow_mut(), self.view.borrow());
+        let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == way.term);
+        let Some((driver, aim)) = leading.zip(Aim::of(&view, replica.log().group())) else { return false };
+        let is_informed = way.version_min.is_some_and(|version| view.version() >= version);
+        // One that lacks records sends nobody away who has them.
+        let may_act =
+            aim.ticket.is_none() || matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
+        let is_fenced = way.fence.is_some_and(|(ticket, _)| Some(ticket) == aim.ticket)
+            && driver.conf().is_of(&aim.voters, &aim.learners);
+        if is_informed && may_act && !is_fenced {
+            let reached = driver.approach(&aim.voters, &aim.learners).then_some(aim.ticket).flatten();
+            way.fence =
+                reached.and_then(|ticket| Some((ticket, driver.propose_fence(ReplicaId::NONE).ok()?.0)));
+            self.mark(replica);
+        }
+        !aim.is_over(driver)
     }
 
     /// Tells again and again that this shard has everything that its node lost with its disk, from when that is so until the
@@ -63,33 +184,20 @@ impl<H: Host> Shard<H> {
 
     /// A group whose replica here does not count yet in place of the lost one.
     fn unfilled(&self) -> Option<GroupId> {
+        let view = self.view();
         let counts = |replica: &dyn Replicated<H>| {
-            let driver = replica.driver().borrow();
             // Whoever is damaged again is another story.
-            let votes =
-                |driver: &Driver| driver.conf().voters.contains(&driver.id()) && !driver.conf().is_joint();
-            driver.as_ref().is_none_or(votes) && replica.log().is_whole()
+            let (driver, aim) = (replica.driver().borrow(), Aim::of(&view, replica.log().group()));
+            let Some((driver, aim)) = driver.as_ref().zip(aim) else { return true };
+            let votes = driver.conf().voters.contains(&driver.id()) && !driver.conf().is_joint();
+            !aim.voters.contains(&driver.id()) || (votes && replica.log().is_whole())
         };
-        let (view, partitions) = (self.view(), self.partitions.borrow());
-        let mut here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.group);
-        let lacking = here.find(|group| !partitions.get(group).is_some_and(|one| counts(&**one)));
-        lacking.or_else(|| {
-            let control = self.control()?;
-            let of_state = [counts(&control.metadata), counts(&control.positions)];
-            [GroupId::METADATA, GroupId::POSITIONS]
-                .into_iter()
-                .zip(of_state)
-                .find(|(_, counts)| !counts)
-                .map(|(id, _)| id)
-        })
+        let here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.group);
+        here.chain(self.state_groups()).find(|group| self.with_group(*group, counts) != Some(true))
     }
 
-    fn approach(&self, replica: &dyn Replicated<H>, wanted: impl Iterator<Item = ReplicaId>) {
-        let mut driver = replica.driver().borrow_mut();
-        if let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader())
-            && !driver.approach(&wanted.collect::<Vec<_>>())
-        {
-            self.mark(replica);
-        }
+    /// Those that this shard has.
+    pub(super) fn state_groups(&self) -> impl Iterator<Item = GroupId> {
+        self.control.iter().flat_map(|_| [GroupId::METADATA, GroupId::POSITIONS])
     }
 }

@@ -2,15 +2,19 @@
 //! have the work of two for ever.
 
 use super::Shard;
+use crate::metadata::NodeState;
 use crate::partition::Partition;
 use flumen_io::Host;
-use flumen_model::GroupId;
+use flumen_model::{Code, Error, GroupId, Result};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often it is looked whether a leader could go back. It does when that was so twice in a row.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// A hand-over that somebody waits for is asked for so often, and so many times.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+const ASKS: usize = 40;
 /// So many go at once: each costs its clients a moment.
 const AT_ONCE: usize = 32;
 
@@ -24,8 +28,56 @@ impl<H: Host> Shard<H> {
                 self.partitions().iter().filter(|one| self.could_go(one)).map(|one| one.group()).collect();
             let leaving: Vec<GroupId> = now.intersection(&ready).take(AT_ONCE).copied().collect();
             leaving.iter().for_each(|group| self.send_home(*group));
+            self.leave_state_groups();
             self.flush();
             ready = now;
+        }
+    }
+
+    /// Hands partitions over to the replicas that shall lead them now, and says of each whether that one leads.
+    pub async fn elect(&self, groups: &[GroupId]) -> Vec<Result<()>> {
+        for _ in 0..ASKS {
+            let open: Vec<_> = groups
+                .iter()
+                .filter(|group| !self.is_at_home(**group))
+                .filter_map(|group| self.partition(*group).ok())
+                .collect();
+            if open.is_empty() {
+                break;
+            }
+            open.iter().filter(|one| self.could_go(one)).for_each(|one| self.send_home(one.group()));
+            self.flush();
+            self.host.sleep(ASK_EVERY).await;
+        }
+        let refused = || {
+            Error::new(
+                Code::NotReady,
+                "the replica that shall lead is away, or lacks something: see `flumen cluster status`",
+            )
+        };
+        groups.iter().map(|group| self.is_at_home(*group).then_some(()).ok_or_else(refused)).collect()
+    }
+
+    fn is_at_home(&self, group: GroupId) -> bool {
+        self.view
+            .borrow()
+            .partition(group)
+            .is_some_and(|(_, placed)| self.leader_of(group) == Some(placed.replicas[0].node))
+    }
+
+    /// A node that shall be emptied leads nothing, even where it has to go on voting.
+    fn leave_state_groups(&self) {
+        let view = self.view();
+        let active = || view.nodes().iter().filter(|node| node.state == NodeState::Active);
+        for group in self.state_groups().filter(|_| active().all(|node| node.id != self.node)) {
+            self.with_group(group, |replica| {
+                if let Some(driver) = replica.driver().borrow_mut().as_mut()
+                    && let Some(next) = active().find(|node| driver.may_lead(node.state_replica()))
+                {
+                    driver.transfer_leader(next.state_replica());
+                    self.mark(replica);
+                }
+            });
         }
     }
 
@@ -36,7 +88,7 @@ impl<H: Host> Shard<H> {
         let first = &placed.replicas[0];
         let driver = partition.driver.borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return false };
-        first.node != self.node
+        first.id != driver.id()
             && driver.may_lead(first.id)
             && driver.matched(first.id).is_some_and(|matched| matched >= driver.commit())
     }

@@ -2,11 +2,9 @@
 //! others go on without it, the metadata give its place to a new one. Its files must not go before they say so.
 
 use super::Shard;
-use super::follow::Birth;
 use crate::metadata::Command;
 use flumen_io::Host;
 use flumen_log::superblock::Feature;
-use flumen_model::{Code, Error, Result};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,46 +35,5 @@ impl<H: Host> Shard<H> {
                 });
             }
         }
-    }
-
-    /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
-    pub(super) async fn make_way(self: &Rc<Self>, births: &[Birth]) -> Result<()> {
-        let joining = || births.iter().filter(|birth| birth.joins());
-        for birth in joining() {
-            let Some(old) = self.partitions.borrow().get(&birth.group).cloned() else { continue };
-            tracing::warn!(
-                group = birth.group.0,
-                "a damaged replica is deleted, and a new one is filled from the others"
-            );
-            self.let_go(&old, &Error::new(Code::NotLeader, "the replica is made anew: refresh the metadata"));
-            if let Some(segments) = old.log.segments() {
-                segments.retire().await;
-            }
-        }
-        let mut has_trash = false;
-        for birth in joining() {
-            has_trash |= self.discard(birth).await?;
-        }
-        if has_trash {
-            let this = self.clone();
-            drop(self.host.spawn(async move {
-                this.log
-                    .empty_trash()
-                    .await
-                    .inspect_err(|error| tracing::warn!(%error, "left-over files stay until the next start"))
-            }));
-        }
-        Ok(())
-    }
-
-    async fn discard(&self, birth: &Birth) -> Result<bool> {
-        while !self.closing.get() {
-            match self.log.discard_partition(birth.topic, birth.number).await {
-                Ok(had_files) => return Ok(had_files),
-                Err(error) => tracing::error!(%error, "a damaged replica's files cannot be removed yet"),
-            }
-            self.host.sleep(LOOK_EVERY).await;
-        }
-        Err(Error::new(Code::Closed, "the node is closing"))
     }
 }

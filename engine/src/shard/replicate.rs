@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flumen_io::Host;
 use flumen_log::GroupLog;
 use flumen_model::{GroupId, NodeId, Offset, ShardId};
-use flumen_replication::{Driver, Message, Ready, ReplicaId, Term};
+use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
 use std::rc::Rc;
 
 impl<H: Host> Shard<H> {
@@ -183,6 +183,7 @@ impl<H: Host> Shard<H> {
         let Some(peers) = &*peers else { return };
         for message in messages {
             if let Some(place) = replica.place_of(message.to()) {
+                self.heartbeats.set(self.heartbeats.get() + u64::from(message.is_heartbeat()));
                 peers.send(place, replica.log().group(), message);
             }
         }
@@ -215,6 +216,10 @@ impl<H: Host> Shard<H> {
             log.set_conf(driver.conf().clone());
             driver.applied(last.index);
             if !is_alone(log) {
+                if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {
+                    // It may have been alone until now.
+                    self.keep_time(log.group(), false);
+                }
                 self.take_readys(replica, driver);
             }
         }

@@ -2,6 +2,7 @@
 //! people and metrics.
 
 use super::Shard;
+use crate::metadata::node_of_state_replica;
 use crate::replicated::Replicated;
 use flumen_io::Host;
 use flumen_model::{GroupId, NodeId};
@@ -16,6 +17,8 @@ pub struct ShardStanding {
     pub leaderless: usize,
     /// By node: the replicas there of groups that are led here and that lack what is committed.
     pub behind: BTreeMap<NodeId, Behind>,
+    /// Heartbeats and their answers that have left since the start.
+    pub heartbeats: u64,
     /// On shard 0, whether it leads the metadata.
     pub controls: Option<bool>,
 }
@@ -32,7 +35,7 @@ pub struct Behind {
 impl<H: Host> Shard<H> {
     /// How its groups stand now.
     pub fn standing(&self) -> ShardStanding {
-        let mut standing = ShardStanding::default();
+        let mut standing = ShardStanding { heartbeats: self.heartbeats.get(), ..ShardStanding::default() };
         self.partitions().iter().for_each(|partition| standing.add(&**partition));
         if let Some(control) = &self.control {
             standing.add_followers(&control.metadata);
@@ -40,6 +43,15 @@ impl<H: Host> Shard<H> {
             standing.controls = Some(self.leader_of(GroupId::METADATA) == Some(self.node));
         }
         standing
+    }
+
+    /// The nodes that vote on the metadata now, as far as this shard has them.
+    pub fn voters(&self) -> Vec<NodeId> {
+        let voters =
+            self.control.iter().flat_map(|control| control.metadata.log.state().start.conf.voters.clone());
+        let mut nodes: Vec<_> = voters.map(node_of_state_replica).collect();
+        nodes.sort_unstable();
+        nodes
     }
 
     /// The node that leads a group, as its replica here knows.

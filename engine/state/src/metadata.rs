@@ -13,6 +13,7 @@ mod loss;
 mod node;
 mod paged;
 mod placement;
+mod reshape;
 mod snapshot;
 mod state_replica;
 #[cfg(test)]
@@ -24,9 +25,12 @@ pub use apply::topic_exists;
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
 pub use loss::Standing;
-pub use node::{Address, Addresses, Announcement, Member, Node, NodeState};
+pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Side};
+pub use reshape::{Assignment, Join, Reshape};
 pub use state_replica::{node_of_state_replica, state_replica};
-pub use topic::{FirstReplicas, GroupHome, Partition, Replica, Replicas, Tombstone, Topic, Unpurged};
+pub use topic::{
+    FirstReplicas, GroupHome, Move, Partition, Place, Places, Replica, Replicas, Tombstone, Topic, Unpurged,
+};
 pub use view::{Birth, MetadataView};
 
 use flumen_model::{GroupId, NodeId, ProducerId, Result, ShardId};
@@ -37,6 +41,8 @@ use view::Tables;
 /// The finalized feature behind everything that one node alone does not need: more nodes, and the formats that know them.
 /// The bit is that of the superblock's feature.
 pub const FEATURE_CLUSTER: u64 = 4;
+/// The one behind nodes that join and leave, and replicas that move.
+pub const FEATURE_MOVES: u64 = 128;
 
 /// What a command did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +66,8 @@ pub enum Outcome {
     Features(u64),
     /// A node has other addresses or another state.
     Node,
+    /// The cluster, or where its partitions lie, is to be otherwise.
+    Reshaped,
     /// Everything was as asked already: a repeat.
     Unchanged,
 }
@@ -106,6 +114,16 @@ impl Metadata {
     /// with the number and the limit; `Busy` when random bits collide; `InvalidRequest` for a second, other birth.
     pub fn rehearse(&self, command: &Command) -> Result<Outcome> {
         self.clone().change(command)
+    }
+
+    /// As [`Metadata::rehearse`], in a cluster that has taken on moves.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn rehearse_with_moves(&self, command: &Command) -> Result<Outcome> {
+        let mut copy = self.clone();
+        copy.change(&Command::FinalizeFeatures { features: FEATURE_MOVES })?;
+        copy.change(command)
     }
 
     /// The index of the last command that was applied; 0 before the first.

@@ -8,19 +8,21 @@ mod fetch;
 mod gaps;
 mod inquiries;
 mod letters;
+mod orders;
 mod queue;
 mod share;
 
 pub use fetch::REFUSED_WAIT;
 
 use crate::fetching::Ticket;
-use crate::router::Router;
+use crate::router::{Router, closing};
 use ahead::Ahead;
 use append::Proposal;
 use fetch::Waiting;
 use flumen_engine::{Partition, Shard};
 use flumen_io::Host;
 use flumen_io::local::LocalQueue;
+use flumen_model::cluster::Progress;
 use flumen_model::{Code, Error, GroupId, Result};
 use gaps::Gaps;
 use std::cell::RefCell;
@@ -39,6 +41,8 @@ pub struct Desk<H: Host> {
     /// Fetches that wait for records.
     fetches: RefCell<BTreeMap<Ticket, Rc<Waiting>>>,
     ahead: Ahead,
+    /// Of the controller: how far its moves are, and in which version of the metadata.
+    pub(crate) progress: RefCell<Option<(u64, Progress)>>,
 }
 
 impl<H: Host> Desk<H> {
@@ -50,12 +54,17 @@ impl<H: Host> Desk<H> {
             appends: LocalQueue::unbounded(),
             fetches: RefCell::default(),
             ahead: Ahead::default(),
+            progress: RefCell::default(),
         })
     }
 
     /// The shard.
     pub fn shard(&self) -> &Rc<Shard<H>> {
         &self.shard
+    }
+
+    pub(crate) fn router(&self) -> Result<Rc<Router<H>>> {
+        self.router.upgrade().ok_or_else(closing)
     }
 
     /// Proposes appends as they come, until the desk closes. What has gathered goes to the journal together.

@@ -8,19 +8,24 @@ mod desk;
 mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
+mod hearsay;
 mod leaders;
 mod lines;
+mod moves;
 mod nodes;
 mod parcel;
 mod queue;
+mod recover;
 mod request;
 mod router;
 mod share;
+mod steward;
 
 pub use desk::{Desk, REFUSED_WAIT};
 pub use fetching::{FetchBounds, Ticket, only};
-pub use leaders::Leaders;
+pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
+pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 pub use queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,

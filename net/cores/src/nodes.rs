@@ -3,9 +3,10 @@
 //! the same when it is done twice.
 
 use crate::parcel::malformed;
-use crate::request::{AnyAnswer, AnyRequest, Request};
+use crate::request::{AnyAnswer, AnyRequest, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, closing};
 use bytes::Bytes;
+use flumen_engine::Shard;
 use flumen_engine::groups::{Ask, Question};
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_io::Host;
@@ -21,6 +22,10 @@ use std::time::Duration;
 
 /// A leader that could not do it is asked again after this long, or when there is another one.
 const AGAIN: Duration = Duration::from_millis(100);
+/// How often it is looked whether this node knows a change of the metadata that another one has made.
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// A node that does not hear of changes does not hold up its clients for longer.
+const CATCH_UP_MOST: Duration = Duration::from_secs(5);
 
 /// A shard of another node.
 type Place = (NodeId, ShardId);
@@ -136,6 +141,19 @@ impl<H: Host> Router<H> {
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
         self.ask_leader(GroupId::METADATA, request)
+    }
+
+    /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
+    /// whatever becomes of this.
+    pub async fn catch_up(self: &Rc<Self>, shard: &Shard<H>) {
+        if !self.is_alone()
+            && let Ok(version) = self.ask_controller(MetadataVersion).await
+        {
+            let until = self.host().now().plus(CATCH_UP_MOST);
+            while shard.view().version() < version && self.host().now() < until {
+                self.host().sleep(LOOK_EVERY).await;
+            }
+        }
     }
 
     /// Asks the coordinator of the consumer groups, as [`Router::ask_controller`].
@@ -270,7 +288,11 @@ pub(crate) fn is_passing(error: &Error) -> bool {
 /// Whether doing it twice is the same as doing it once.
 fn may_repeat(request: &AnyRequest) -> bool {
     match request {
-        AnyRequest::NewProducer(_) | AnyRequest::ChangeMetadata(_) | AnyRequest::MetadataVersion(_) => true,
+        AnyRequest::NewProducer(_)
+        | AnyRequest::ChangeMetadata(_)
+        | AnyRequest::MetadataVersion(_)
+        | AnyRequest::Order(_)
+        | AnyRequest::Reassign(_) => true,
         AnyRequest::Groups(ask) => matches!(
             ask,
             Ask::Heartbeat(_)

@@ -151,6 +151,10 @@ kinds! {
     19 SettleShared;
     20 CountShared;
     21 ResetShared;
+    22 Survey;
+    23 Elect;
+    24 Seize;
+    25 Leaderships;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;
@@ -158,6 +162,8 @@ kinds! {
     36 NewProducer;
     37 ChangeMetadata;
     38 MetadataVersion;
+    39 Order;
+    40 Reassign;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

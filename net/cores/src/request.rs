@@ -4,6 +4,7 @@
 
 use crate::desk::Desk;
 use crate::fetching::Ticket;
+use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
@@ -11,6 +12,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::{Acks, Appended, Records, groups};
 use flumen_io::{Host, Mono};
+use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::topic::Change;
 use flumen_model::{GroupId, Offset, ProducerId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -190,7 +192,7 @@ pub struct NewProducer;
 #[derive(Clone, Debug)]
 pub struct ChangeMetadata(pub Box<Command>);
 
-/// Asks for the version of the metadata, to wait until another node has come so far.
+/// Asks for the newest version of the metadata, to wait until another node has come so far.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct MetadataVersion;
 
@@ -296,7 +298,13 @@ requests! {
     SettleShared(SettleShared) -> (), by settle_shared;
     CountShared(CountShared) -> Vec<Result<Option<QueueStanding>>>, by count_shared;
     ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
+    Survey(Survey) -> Vec<Holding>, by survey;
+    Elect(Elect) -> Vec<Result<()>>, by elect;
+    Seize(Seize) -> (), by seize;
+    Leaderships(Leaderships) -> LedThere, by leaderships;
     // Of the controller.
+    Order(Order) -> Progress, by order;
+    Reassign(Reassign) -> Vec<Result<()>>, by reassign;
     CreateTopic(CreateTopic) -> (), by create_topic;
     GrowTopic(GrowTopic) -> (), by grow_topic;
     AlterTopic(AlterTopic) -> (), by alter_topic;

@@ -4,9 +4,10 @@
 
 use crate::desk::Desk;
 use crate::fetching::{Shared, Ticket};
-use crate::leaders::Leaders;
+use crate::leaders::{Leaders, Witness};
 use crate::nodes::Nodes;
 use crate::request::{AnyAnswer, AnyRequest, Request};
+use crate::steward::Steward;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_engine::{Leadership, Shard};
@@ -47,8 +48,8 @@ pub enum Message {
         /// So much more.
         bytes: i64,
     },
-    /// Who leads groups of the speaker's shards now.
-    Led(Vec<Leadership>),
+    /// Who leads some groups now.
+    Led(Witness, Vec<Leadership>),
 }
 
 /// Somebody who waits for an answer of another core.
@@ -125,6 +126,10 @@ impl<H: Host> Router<H> {
         let desk = Desk::new(shard.clone(), Rc::downgrade(self));
         drop(self.host.spawn(desk.clone().run()));
         drop(self.host.spawn(desk.clone().run_letters()));
+        if shard.id() == CONTROLLER && !self.is_alone() {
+            drop(self.host.spawn(Steward::new(self.clone(), desk.clone()).run()));
+            drop(self.host.spawn(self.clone().listen_to_nodes(shard.clone())));
+        }
         self.desks.borrow_mut().insert(shard.id(), desk);
         drop(self.host.spawn(self.clone().spread_leaders(shard)));
     }
@@ -136,11 +141,15 @@ impl<H: Host> Router<H> {
             if news.is_empty() {
                 return;
             }
-            for core in (0..self.cores).filter(|core| *core != self.core) {
-                let _ = (self.send)(core, Message::Led(news.clone()));
-            }
-            self.leaders.learn(&news);
+            self.tell_all(Witness::Shard(shard.id()), &news);
         }
+    }
+
+    pub(crate) fn tell_all(&self, witness: Witness, news: &[Leadership]) {
+        for core in (0..self.cores).filter(|core| *core != self.core) {
+            let _ = (self.send)(core, Message::Led(witness, news.to_vec()));
+        }
+        self.leaders.learn(self.node(), witness, news);
     }
 
     /// Who leads which group, as this core knows.
@@ -148,7 +157,7 @@ impl<H: Host> Router<H> {
         &self.leaders
     }
 
-    /// Who leads a group; of one without a replica on this node, whoever shall lead it, who knows more.
+    /// Who leads a group; of one that this node has not heard of, whoever shall lead it, who knows more.
     pub fn place_of(&self, view: &MetadataView, group: GroupId) -> Option<(NodeId, ShardId)> {
         match self.leaders.of(group) {
             Some(known) => known.leader,
@@ -244,7 +253,7 @@ impl<H: Host> Router<H> {
                 }
             }
             Message::Found { ticket, bytes } => self.add_found(ticket, bytes),
-            Message::Led(news) => self.leaders.learn(&news),
+            Message::Led(witness, news) => self.leaders.learn(self.node(), witness, &news),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The command line: every verb and flag, its help and its examples. It says what was asked and does nothing.
 
+pub(crate) mod cluster;
 pub(crate) mod node;
 pub(crate) mod records;
 pub(crate) mod topic;
@@ -11,6 +12,7 @@ mod tests;
 use crate::config::NATIVE_PORT;
 use crate::exit;
 use clap::{Args, Parser, Subcommand};
+use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
 use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
@@ -73,7 +75,7 @@ pub(crate) enum Command {
     Subscription(SubscriptionCommand),
     /// Show what a running node is doing.
     Status,
-    /// Show the nodes of a cluster.
+    /// Show the nodes of a cluster; balance, empty and remove them.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Look for damage in a data directory.
@@ -92,13 +94,6 @@ pub(crate) enum Command {
         mut_arg("server", |arg| arg.long("load").hide(true))
     )]
     Bench(BenchArgs),
-}
-
-/// `flumen cluster`
-#[derive(Subcommand, Clone, Copy, Debug)]
-pub(crate) enum ClusterCommand {
-    /// Show who leads, who lags behind, and what would stop if one more node died.
-    Status,
 }
 
 /// The command line, or clap's answer to it: help, version, or what is wrong.

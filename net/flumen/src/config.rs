@@ -95,6 +95,10 @@ pub(crate) struct Config {
     pub(crate) peer: Option<SocketAddr>,
     /// The nodes that form the cluster.
     pub(crate) form: cluster::Members,
+    /// Nodes of the cluster that an empty directory joins.
+    pub(crate) join: Vec<flumen_node::Address>,
+    /// What the node fails together with.
+    pub(crate) rack: String,
     /// Which of them this is; none is the one that listens at `peer`.
     pub(crate) node: Option<u32>,
     /// The file with the cluster's secret.
@@ -146,6 +150,8 @@ impl Default for Config {
             kafka_advertised: vec![None],
             peer: None,
             form: cluster::Members::new(),
+            join: Vec::new(),
+            rack: String::new(),
             node: None,
             peer_secret_file: None,
             peer_advertised: None,

@@ -137,7 +137,7 @@ pub(crate) fn launch(config: &Config) -> Result<Running> {
 
 /// The node's place among others, if it has one.
 fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
-    let (Some(listen), Some(node)) = (config.peer, config.number()) else { return Ok(None) };
+    let Some(listen) = config.peer else { return Ok(None) };
     let secret = config.peer_secret_file.as_ref().map(|file| {
         let unread = |error| {
             let file = file.display();
@@ -154,7 +154,9 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
         .map(|(number, (host, port))| (NodeId(*number), Address { host: host.clone(), port: *port }));
     let names = names::Resolver::start().map_err(|error| machine_failed(&error))?;
     Ok(Some(ClusterConfig {
-        node,
+        node: config.number(),
+        join: config.join.clone(),
+        rack: config.rack.clone(),
         listen,
         members: members.collect(),
         peer_advertised: config.peer_advertised.clone(),

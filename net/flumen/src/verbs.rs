@@ -9,15 +9,17 @@ mod consume;
 mod format;
 mod keeper;
 pub(crate) mod lines;
+mod orders;
 mod produce;
 mod queue;
+mod recover;
 pub(crate) mod status;
 mod subscription;
 mod topic;
 
 pub(crate) use bench::run as bench;
 
-use crate::cli::{Cli, ClusterCommand, Command};
+use crate::cli::{Cli, Command};
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use flumen_model::Result;
@@ -34,7 +36,7 @@ fn answer(cli: &Cli) -> Result<Exit> {
         Command::Queue(command) => return queue::run(command, servers, form),
         Command::Subscription(command) => subscription::run(command, servers, form)?,
         Command::Status => status::run(servers, form)?,
-        Command::Cluster(ClusterCommand::Status) => cluster::run(servers, form)?,
+        Command::Cluster(command) => orders::run(command, servers, form)?,
         Command::Produce(args) => return produce::run(args, servers, form),
         Command::Consume(args) => return consume::run(args, servers, form),
         Command::Check(args) => return check::check(args, form),

@@ -1,6 +1,7 @@
 //! Short runs of `flumen bench cluster` and `replicated`: three real nodes are killed, stopped, cut off from each other and left
 //! without room under load, and no promise is broken; nor does an ack wait for a slow one. `FLUMEN_CLUSTER_ROUNDS=90` makes the
 //! first ten minutes, `FLUMEN_CLUSTER_SEED` draws the same again.
+#![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
 mod common;
 
@@ -12,12 +13,24 @@ const SHORT: &str = "kill_leader,kill_two,pause,isolate,rolling,kill_all,fill,wi
 
 #[test]
 fn what_three_nodes_acked_outlives_kills_and_cuts() {
+    is_clean(&[], &["--rounds", "8", "--only", SHORT]);
+}
+
+#[test]
+fn one_node_becomes_six_and_they_leave_drain_and_die_without_an_anomaly() {
+    is_clean(&["--grow"], &["--rounds", "9"]);
+}
+
+fn is_clean(sort: &[&str], short: &[&str]) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut command = Command::new(FLUMEN);
-    command.args(["bench", "cluster", "--seconds", "1", "--journal-mib", "64", "--dir"]).arg(dir.path());
+    command
+        .args(["bench", "cluster", "--seconds", "1", "--journal-mib", "64", "--dir"])
+        .arg(dir.path())
+        .args(sort);
     match std::env::var("FLUMEN_CLUSTER_ROUNDS") {
         Ok(rounds) => command.args(["--rounds", &rounds]),
-        Err(_) => command.args(["--rounds", "8", "--only", SHORT]),
+        Err(_) => command.args(short),
     };
     if let Ok(seed) = std::env::var("FLUMEN_CLUSTER_SEED") {
         command.args(["--seed", &seed]);

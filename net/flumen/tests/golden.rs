@@ -125,3 +125,50 @@ fn directories_of_every_version_open_on_the_real_machine() {
         }
     }
 }
+
+/// Starts a node that others can join, and gives it with the address for them.
+fn member(data: &Path, more: &[&str]) -> (Node, String) {
+    // Connections within a machine begin at 127.0.0.1: none takes the port meanwhile.
+    let peer = std::net::TcpListener::bind("127.0.0.2:0").unwrap().local_addr().unwrap().to_string();
+    let mut command = common::start_command_with(data, "127.0.0.1:0", 2, &["spin_us=0"]);
+    command.args(["--peer", &peer]).args(more);
+    (Node::try_run(command, data).unwrap(), peer)
+}
+
+#[test]
+fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
+    let (directory, packed) =
+        (tempfile::tempdir().unwrap(), all().into_iter().find(|one| one.ends_with("v1/closed.zst")).unwrap());
+    let data = |node: &str| directory.path().join(node);
+    unpack(&packed, &data("1"));
+    let (first, peer) = member(&data("1"), &[]);
+    let says = |node: &Node, command: &str, words: &str| {
+        let said = said(&node.run(&command.split(' ').collect::<Vec<_>>()));
+        assert!(said.contains(words), "{command}: {said}");
+    };
+    says(&first, "cluster status", "if node 1 lost its disk now");
+    let [second, third, fourth] =
+        ["2", "3", "4"].map(|node| member(&data(node), &["--join", &peer, "--rack", node]).0);
+    says(&third, "cluster balance", "is balanced");
+    says(&second, "cluster status", "any one node more may die");
+    says(&first, "cluster remove 1", "node 1 has left");
+    assert!(first.wait().1.contains("was removed"));
+
+    second.ok(&["topic", "create", "new"]);
+    second.produce(&["new"], "one\n");
+    says(&second, "cluster move new/0 --to 4", "--shrink");
+    says(&second, "cluster move new/0 --to 4:1 --shrink", "is there");
+    says(&second, "topic describe new", "led by 4 on 4:1");
+    says(&second, "topic alter new --partitions 2 --replicas 3", "changed");
+    says(&second, "cluster drain 3 --no-wait --json", "partitions_left");
+    says(&second, "cluster drain 3", "no other node can take");
+    says(&second, "cluster finalize", "all features");
+    second.kill();
+    fourth.kill();
+    says(&third, "cluster recover --lost 2,4", "records from offset 1 on");
+    says(&third, "cluster recover --lost 2,4 --accept-loss", "goes on without them");
+    let listing = read_to_string(packed.with_extension("txt")).unwrap();
+    for (partition, records) in &records_part(&listing) {
+        assert_eq!(&served(&third, partition, records.len()), records);
+    }
+}

@@ -70,12 +70,13 @@ class Node:
 class Cluster:
     """Three nodes, used like one."""
 
-    def __init__(self):
+    def __init__(self, *more):
         # All at once: a node that takes any free port could take another one's.
         addresses = free_addresses(9)
         peers, natives, kafkas = addresses[:3], addresses[3:6], addresses[6:]
         form = ",".join(f"{number}={peer}" for number, peer in enumerate(peers, 1))
-        settings = [(f"peer={peer}", f"form={form}") for peer in peers]
+        settings = [(f"peer={peer}", f"form={form}", *more) for peer in peers]
+        self.peers = peers
         # None serves before all are there.
         nodes = zip(kafkas, settings, natives)
         self.nodes = [Node(kafka, *own, native=native, waits=False) for kafka, own, native in nodes]

@@ -5,7 +5,7 @@ use crate::setup::{Broker, Setup};
 use flumen_cores::Leaders;
 use flumen_engine::metadata::{MetadataView, Partition};
 use flumen_kafka::messages::BrokerId;
-use flumen_kafka::{CurrentLeader, Endpoint, codes};
+use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
 use flumen_model::{GroupId, NodeId, ShardId};
 
 /// An epoch that is not known. A wrong one would have clients take what is newer for older.
@@ -16,6 +16,7 @@ pub(crate) struct Brokers<'a> {
     setup: &'a Setup,
     leaders: &'a Leaders,
     all: Vec<Broker>,
+    view: MetadataView,
 }
 
 /// A partition as clients are told of it.
@@ -35,12 +36,18 @@ impl<'a> Brokers<'a> {
             None => setup.brokers.clone(),
             Some(listener) => of_cluster(setup, listener, view),
         };
-        Brokers { setup, leaders, all }
+        Brokers { setup, leaders, all, view: view.clone() }
     }
 
     /// All of them, by id.
     pub(crate) fn all(&self) -> &[Broker] {
         &self.all
+    }
+
+    /// Where one stands, if anybody has said.
+    pub(crate) fn rack(&self, broker: &Broker) -> Option<StrBytes> {
+        let node = self.view.node(NodeId(broker.id as u32)).filter(|node| !node.rack.is_empty())?;
+        Some(StrBytes::from_string(node.rack.clone()))
     }
 
     fn find(&self, id: i32) -> Option<&Broker> {
@@ -80,14 +87,21 @@ impl<'a> Brokers<'a> {
 
     /// Where a partition is.
     pub(crate) fn placed(&self, partition: &Partition) -> Placed {
-        let ids = partition.replicas.iter().map(|replica| self.id_at(replica.node, replica.shard));
-        let replicas: Vec<BrokerId> = ids.map(BrokerId).collect();
-        let (in_sync, offline): (Vec<_>, Vec<_>) =
+        // One that moves between two shards of a node is one to clients.
+        let each = partition.replicas.iter().filter(|replica| partition.on(replica.node) == Some(replica));
+        let replicas: Vec<BrokerId> =
+            each.map(|replica| BrokerId(self.id_at(replica.node, replica.shard))).collect();
+        let (mut in_sync, offline): (Vec<_>, Vec<_>) =
             replicas.iter().partition(|replica| self.find(replica.0).is_some());
-        // A node that is alone leads in a moment what it does not lead yet. And it hears nothing of a group that it has no
+        // A node that is alone leads in a moment what it does not lead yet. And it may hear nothing of a group that it has no
         // replica of: whoever has one knows more.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();
         let known = self.leader(partition.group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
+        if let Some(moving) = &partition.moving {
+            let was_there =
+                |broker: &BrokerId| moving.before.iter().any(|(node, _)| id_of(*node) == broker.0);
+            in_sync.retain(|broker| was_there(broker) || known.is_some_and(|(leader, _)| leader == *broker));
+        }
         let guessed = || in_sync.first().filter(|_| is_guessed).map(|first: &BrokerId| (*first, NO_EPOCH));
         let (error, (leader, epoch)) = match known.or_else(guessed) {
             Some(leader) => (codes::NONE, leader),

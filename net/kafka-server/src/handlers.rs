@@ -7,6 +7,7 @@ mod consumers;
 mod fetch;
 mod groups;
 mod metadata;
+mod moves;
 mod offsets;
 mod placement;
 mod positions;
@@ -83,6 +84,9 @@ impl<H: Host> Connection<H> {
             Api::CreateTopics => cold!(create_topics, await),
             Api::DeleteTopics => cold!(delete_topics, await),
             Api::CreatePartitions => cold!(create_partitions, await),
+            Api::ElectLeaders => cold!(elect_leaders, await),
+            Api::AlterPartitionReassignments => cold!(alter_reassignments, await),
+            Api::ListPartitionReassignments => cold!(list_reassignments),
             Api::DeleteRecords => cold!(delete_records, await),
             Api::DescribeConfigs => cold!(describe_configs, await),
             Api::AlterConfigs => cold!(alter_configs, await),
@@ -128,7 +132,11 @@ impl<H: Host> Connection<H> {
 
     /// The shard that has this node's replica of a partition. Whether that leads is the shard's to say.
     fn shard_of(&self, partition: &Partition) -> Coded<ShardId> {
-        let here = partition.on(self.setup.node).map(|replica| replica.shard);
+        // While it moves, the node may have two.
+        let leader =
+            partition.moving.as_ref().and_then(|_| self.router().leaders().of(partition.group)?.leader);
+        let leading = leader.filter(|(node, _)| *node == self.setup.node).map(|(_, shard)| shard);
+        let here = leading.or_else(|| partition.on(self.setup.node).map(|replica| replica.shard));
         here.ok_or(codes::NOT_LEADER_OR_FOLLOWER)
     }
 
@@ -137,7 +145,7 @@ impl<H: Host> Connection<H> {
     async fn hear_of(&self, topic: &str, partitions: usize) {
         let (host, leaders, node) = (self.server.host(), self.router().leaders(), self.setup.node);
         let is_led = |partition: &Partition| {
-            // Of a group that this node has no replica of it hears nothing.
+            // Of a group that this node has no replica of it may hear nothing.
             let known = leaders.of(partition.group);
             known.is_some_and(|known| known.leader.is_some()) || partition.on(node).is_none()
         };

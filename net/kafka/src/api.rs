@@ -110,8 +110,14 @@ apis! {
     /// Deletes groups without members.
     DeleteGroups = 42, 0 to 2 of 3, flexible 2, COLD, DELETE_GROUPS,
         "3 adds sentences to errors (KIP-1331)";
+    /// Has partitions be led by their first replicas.
+    ElectLeaders = 43, 0 to 2 of 2, flexible 2, COLD, ELECT_LEADERS, "";
     /// Changes single settings of topics.
     IncrementalAlterConfigs = 44, 0 to 1 of 1, flexible 1, COLD, INCREMENTAL_ALTER_CONFIGS, "";
+    /// Moves partitions to other brokers, or takes that back.
+    AlterPartitionReassignments = 45, 0 to 1 of 1, flexible 0, COLD, ALTER_PARTITION_REASSIGNMENTS, "";
+    /// The partitions that move.
+    ListPartitionReassignments = 46, 0 to 0 of 0, flexible 0, COLD, LIST_PARTITION_REASSIGNMENTS, "";
     /// Deletes positions of a group.
     OffsetDelete = 47, 0 to 0 of 0, flexible NEVER, COLD, OFFSET_DELETE, "";
     /// The cluster's brokers.

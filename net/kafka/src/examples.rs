@@ -60,6 +60,9 @@ pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
         Api::IncrementalAlterConfigs => incremental_alter_configs(version),
         Api::DescribeLogDirs => describe_log_dirs(version),
         Api::CreatePartitions => create_partitions(version),
+        Api::ElectLeaders => elect_leaders(version),
+        Api::AlterPartitionReassignments => alter_reassignments(version),
+        Api::ListPartitionReassignments => list_reassignments(version),
         Api::DescribeCluster => body(&DescribeClusterRequest::default(), version),
         Api::DescribeProducers => describe_producers(version),
         Api::ConsumerGroupHeartbeat => consumer_group_heartbeat(version),
@@ -258,6 +261,26 @@ fn describe_log_dirs(version: i16) -> Vec<u8> {
         .with_topic(topic())
         .with_partitions(vec![0, 1]);
     body(&DescribeLogDirsRequest::default().with_topics(Some(vec![topic])), version)
+}
+
+fn elect_leaders(version: i16) -> Vec<u8> {
+    let topic =
+        elect_leaders_request::TopicPartitions::default().with_topic(topic()).with_partitions(vec![0]);
+    body(&ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic])), version)
+}
+
+fn alter_reassignments(version: i16) -> Vec<u8> {
+    use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let parts = [Some(vec![BrokerId(1)]), None].map(|to| ReassignablePartition::default().with_replicas(to));
+    let topic = ReassignableTopic::default().with_name(topic()).with_partitions(parts.into());
+    body(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), version)
+}
+
+fn list_reassignments(version: i16) -> Vec<u8> {
+    let topic = list_partition_reassignments_request::ListPartitionReassignmentsTopics::default()
+        .with_name(topic())
+        .with_partition_indexes(vec![0]);
+    body(&ListPartitionReassignmentsRequest::default().with_topics(Some(vec![topic])), version)
 }
 
 fn create_partitions(version: i16) -> Vec<u8> {

@@ -60,6 +60,10 @@ pub(crate) const INCREMENTAL_ALTER_CONFIGS: &[Field] =
 pub(crate) const DESCRIBE_LOG_DIRS: &[Field] = &[of(Each(&[of(Text), of(Many(&I32))]))];
 pub(crate) const CREATE_PARTITIONS: &[Field] =
     &[of(Each(&[of(Text), of(I32), of(Each(&[of(Many(&I32))]))])), of(I32), of(BOOL)];
+pub(crate) const ELECT_LEADERS: &[Field] = &[from(1, I8), of(Each(&[of(Text), of(Many(&I32))])), of(I32)];
+pub(crate) const ALTER_PARTITION_REASSIGNMENTS: &[Field] =
+    &[of(I32), from(1, BOOL), of(Each(&[of(Text), of(Each(&[of(I32), of(Many(&I32))]))]))];
+pub(crate) const LIST_PARTITION_REASSIGNMENTS: &[Field] = &[of(I32), of(Each(&[of(Text), of(Many(&I32))]))];
 pub(crate) const DESCRIBE_CLUSTER: &[Field] = &[of(BOOL), from(1, I8), from(2, BOOL)];
 pub(crate) const DESCRIBE_PRODUCERS: &[Field] = &[of(Each(&[of(Text), of(Many(&I32))]))];
 pub(crate) const DESCRIBE_TOPIC_PARTITIONS: &[Field] =

@@ -14,7 +14,7 @@ use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_cores::{Ends, HandOver, Router, weave};
 use flumen_engine::Shard;
 use flumen_engine::control::Follow;
-use flumen_io::local::LocalQueue;
+use flumen_io::local::{LocalQueue, timeout};
 use flumen_io::{Host, Listener, Machine};
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, ShardId};
@@ -22,7 +22,7 @@ use flumen_net::Acceptor;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -30,6 +30,9 @@ use std::time::Duration;
 
 /// How often a core beats and looks whether it shall stop.
 const BEAT_EVERY: Duration = Duration::from_millis(50);
+
+/// A node that has found no controller after so long lets in whoever wants to recover the cluster.
+const BEGINS_WITHIN: Duration = Duration::from_secs(10);
 
 /// What every core of a node shares; only counters and settings.
 #[derive(Clone)]
@@ -111,15 +114,25 @@ async fn serve<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, lines
     drop(host.spawn(carry_wishes(host.clone(), router.clone(), wishes)));
     control.control_or_refuse()?.connect(inboxes(host, &superblock, &stalls, router, lines));
     drop(host.spawn(listen(stalls.clone(), lines.clone())));
-    membership.begin(host, common, &control, router, lines).await?;
-    drop(host.spawn(run_queues(host.clone(), router.clone(), control.clone(), common.handle.clone())));
+    let mut beginning = pin!(membership.begin(host, common, &control, router, lines));
+    let begun = match common.config.cluster {
+        Some(_) => timeout(host, BEGINS_WITHIN, &mut beginning).await.ok().transpose()?,
+        None => Some((&mut beginning).await?),
+    };
 
     let listener = Rc::new(ports::listen(host, common.config.native).await?);
     let (way, to) = (router.clone(), lines.clone());
     let send = move |shard, handoff| to.say(way.core_of(shard), Word::Serve(shard, handoff));
     let acceptor = Acceptor::new(control.clone(), superblock.shards, common.open.clone(), send);
     let handle = common.handle.clone();
-    drop(host.spawn(acceptor.run(listener.clone(), move || handle.is_stopped())));
+    drop(host.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
+    if begun.is_none() {
+        tracing::warn!(
+            "most nodes of the cluster do not answer: start them, or see `flumen cluster recover` if they are lost"
+        );
+        acceptor.only_for_recovery(beginning).await?;
+    }
+    drop(host.spawn(run_queues(host.clone(), router.clone(), control.clone(), common.handle.clone())));
     let doors = open_doors(host, common, &superblock, &control, lines).await?;
     let kafka = doors.as_ref().map(Doors::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };

@@ -1,7 +1,8 @@
 //! How a node takes its place among others: it finds out who they are, and its directory keeps that before it first votes.
-//! All of them have to be there for it once; afterwards a majority is enough.
+//! It joins a cluster, begins one by itself, or forms one with others: then all of them have to be there once.
 
 use crate::directory::shard_spec;
+use crate::peers::PeerSide;
 use crate::{Advertised, NodeConfig};
 use flumen_engine::metadata::Address;
 use flumen_io::Host;
@@ -22,12 +23,16 @@ const TELL_EVERY: u32 = 40;
 /// A node's place in its cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// Its number.
-    pub node: NodeId,
+    /// Its number, where that is said; one that forms a cluster has one.
+    pub node: Option<NodeId>,
     /// Where it listens for the others.
     pub listen: SocketAddr,
-    /// The nodes that form the cluster, this one among them, and where the others reach each.
+    /// The nodes that form the cluster, this one among them, and where the others reach each. Else none.
     pub members: BTreeMap<NodeId, Address>,
+    /// Nodes of the cluster that an empty directory joins. With neither, it begins a cluster that others may join.
+    pub join: Vec<Address>,
+    /// What it fails together with; empty when that is not known.
+    pub rack: String,
     /// Where the others reach this one, when `members` does not say it.
     pub peer_advertised: Option<Advertised>,
     /// Where native clients reach this node, when that is not where it listens.
@@ -38,6 +43,22 @@ pub struct ClusterConfig {
     pub names: Arc<dyn Names>,
 }
 
+impl ClusterConfig {
+    /// Where the others reach this node.
+    pub(crate) fn own_address(&self) -> Address {
+        match (&self.peer_advertised, self.node.and_then(|node| self.members.get(&node))) {
+            (None, Some(known)) => known.clone(),
+            (told, _) => reached(told.as_ref(), self.listen),
+        }
+    }
+}
+
+/// Where others reach what listens there.
+pub(crate) fn reached(told: Option<&Advertised>, at: SocketAddr) -> Address {
+    let host = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
+    Address { host, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
+}
+
 /// Finds hosts by their names. Called on a node's cores: it must not block.
 pub trait Names: Debug + Send + Sync + 'static {
     /// The address, as far as it is known now. Whoever gets none asks again.
@@ -45,10 +66,10 @@ pub trait Names: Debug + Send + Sync + 'static {
 }
 
 /// What a node says of itself to others.
-pub(crate) fn identity(node: NodeId, superblock: &Superblock) -> Identity {
+pub(crate) fn identity(asked: Option<NodeId>, superblock: &Superblock) -> Identity {
     Identity {
         cluster: superblock.member.is_some().then_some(superblock.cluster_id),
-        node: Some(node),
+        node: superblock.member.as_ref().map(|member| member.node).or(asked),
         directory: superblock.directory_id,
         shards: superblock.shards,
         batch_bytes_max: flumen_engine::batch_bytes_max(superblock.journal_file_bytes) as u32,
@@ -71,17 +92,37 @@ pub(crate) async fn join<H: Host>(
     host: &H,
     config: &NodeConfig,
     cluster: &ClusterConfig,
-    roster: &Roster,
+    peers: &PeerSide<H>,
     superblock: Superblock,
     is_over: impl Fn() -> bool,
 ) -> Result<Superblock> {
-    if superblock.member.is_none() {
+    let is_founder = cluster.members.is_empty() && cluster.join.is_empty();
+    if superblock.member.is_none() && !is_founder {
         refuse_used(host, config, &superblock).await?;
     }
     let (id, member) = match &superblock.member {
         // Looks only whether it is started as who it is.
-        Some(member) => (superblock.cluster_id, Member { node: cluster.node, known: member.known.clone() }),
-        None => meet(host, cluster, roster, is_over).await?,
+        Some(member) => (
+            superblock.cluster_id,
+            Member { node: cluster.node.unwrap_or(member.node), known: member.known.clone() },
+        ),
+        None if is_founder && cluster.node.is_some_and(|node| node != NodeId::FIRST) => {
+            return Err(Error::new(
+                Code::InvalidSetting,
+                "whoever begins a cluster is node 1: leave --node out, or say with --join where the others are",
+            ));
+        }
+        None if is_founder => (
+            superblock.directory_id,
+            Member { node: NodeId::FIRST, known: vec![(NodeId::FIRST, superblock.directory_id)] },
+        ),
+        None if cluster.join.is_empty() => meet(host, cluster, peers.roster(), is_over).await?,
+        None => {
+            let (node, roll) = crate::join::apply(host, cluster, peers.roster(), is_over).await?;
+            let id = roll.cluster;
+            peers.hear(roll);
+            (id, Member { node, known: Vec::new() })
+        }
     };
     Superblock::join(host, &config.data, id, &member).await?;
     let joined = Superblock::load(host, &config.data).await?;
@@ -95,7 +136,8 @@ async fn refuse_used<H: Host>(host: &H, config: &NodeConfig, superblock: &Superb
         return Ok(());
     }
     let message = format!(
-        "{} belongs to a node that was alone, and cannot become part of a cluster yet: give this node an empty directory",
+        "{} belongs to a node that was alone, with topics of its own: start it with --peer alone and let the others --join it, \
+         or give this node an empty directory",
         config.data.display()
     );
     Err(Error::new(Code::InvalidRequest, message))
@@ -110,7 +152,7 @@ async fn meet<H: Host>(
 ) -> Result<(uuid::Uuid, Member)> {
     for tried in 0u32.. {
         let met = match meet_all(host, cluster, roster).await {
-            Ok(met) => settle(host, cluster, roster, met).await,
+            Ok(met) => settle(host, roster, met).await,
             Err(error) => Err(error),
         };
         match met {
@@ -135,7 +177,7 @@ pub(crate) async fn meet_all<H: Host>(
     roster: &Roster,
 ) -> Result<BTreeMap<NodeId, (SocketAddr, Identity)>> {
     let mut met = BTreeMap::new();
-    for (&node, at) in cluster.members.iter().filter(|(node, _)| **node != cluster.node) {
+    for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
         let unknown = || Error::new(Code::NotReady, format!("the name of {} is not known yet", at.host));
         let address = cluster.names.find(&at.host, at.port).ok_or_else(unknown)?;
         let who = introduce(host, roster, address).await.map_err(|error| {
@@ -155,13 +197,13 @@ pub(crate) async fn meet_all<H: Host>(
 /// they have to know this node too. If it has lost its disk they will, since they have heard now who it is.
 async fn settle<H: Host>(
     host: &H,
-    cluster: &ClusterConfig,
     roster: &Roster,
     met: BTreeMap<NodeId, (SocketAddr, Identity)>,
 ) -> Result<(uuid::Uuid, Member)> {
     let me = roster.me();
+    let node = me.node.expect("who forms a cluster has a number");
     let directories = met.iter().map(|(node, (_, who))| (*node, who.directory));
-    let mut known: BTreeMap<_, _> = directories.chain([(cluster.node, me.directory)]).collect();
+    let mut known: BTreeMap<_, _> = directories.chain([(node, me.directory)]).collect();
     let born = known.values().next().copied().expect("this node is one of them");
     let id = met.values().find_map(|(_, who)| who.cluster).unwrap_or(born);
     let mut is_later = false;
@@ -169,7 +211,7 @@ async fn settle<H: Host>(
         is_later |= recognize(host, roster, *address, id).await?;
     }
     if is_later {
-        known.remove(&cluster.node);
+        known.remove(&node);
     }
-    Ok((id, Member { node: cluster.node, known: known.into_iter().collect() }))
+    Ok((id, Member { node, known: known.into_iter().collect() }))
 }

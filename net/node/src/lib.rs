@@ -7,6 +7,7 @@ mod assembly;
 pub mod check;
 mod cluster;
 mod directory;
+mod join;
 mod kafka;
 mod membership;
 mod peers;

@@ -1,22 +1,24 @@
 //! A node alone, or as one of several, from its start on: the difference is here, so that nobody else has to ask. It takes the
 //! directory into the cluster, has the metadata born with it, and says where it listens.
 
+use crate::Listening;
 use crate::assembly::Common;
-use crate::cluster::{self, ClusterConfig, identity};
-use crate::peers::{PeerSide, keep_members, members, open_door};
+use crate::cluster::{self, ClusterConfig, identity, reached};
+use crate::join;
+use crate::peers::{PeerSide, keep_members, open_door};
 use crate::replace::give_numbers;
 use crate::word::Lines;
-use crate::{Advertised, Listening};
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
-use flumen_engine::metadata::{Address, Addresses, Announcement, Command, Init, Member, MetadataView};
+use flumen_engine::metadata::{
+    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_MOVES, Init, Member, MetadataView,
+};
 use flumen_io::Host;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
 use flumen_peers::Door;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -52,7 +54,7 @@ impl<H: Host> Membership<H> {
         let Some(cluster) = &common.config.cluster else {
             if let Some(member) = &superblock.member {
                 let message = format!(
-                    "{} belongs to node {} of a cluster: say where it listens for the others with --peer and --form",
+                    "{} belongs to node {} of a cluster: say where it listens for the others with --peer",
                     common.config.data.display(),
                     member.node
                 );
@@ -62,13 +64,12 @@ impl<H: Host> Membership<H> {
         };
         let peers = Rc::new(PeerSide::new(cluster, &superblock));
         // Those who know this node from before call at once.
-        peers.learn(&members(cluster, &superblock, &MetadataView::default()), 0);
+        peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let door = open_door(host, common, cluster, peers.roster(), lines).await?;
         let is_over = || common.handle.is_stopped();
-        let superblock =
-            cluster::join(host, &common.config, cluster, peers.roster(), superblock, is_over).await?;
+        let superblock = cluster::join(host, &common.config, cluster, &peers, superblock, is_over).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
-        peers.learn(&members(cluster, &superblock, &MetadataView::default()), 0);
+        peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
         Ok(Membership { superblock, cluster: Some(Place { peers, door }) })
     }
@@ -105,11 +106,21 @@ impl<H: Host> Membership<H> {
         let keep = keep_members(
             host.clone(),
             common.clone(),
-            superblock.clone(),
+            (superblock.clone(), place.peers.clone()),
             Rc::downgrade(control),
             lines.clone(),
         );
         drop(host.spawn(keep));
+        let (shard, way) = (Rc::downgrade(control), Rc::downgrade(router));
+        drop(host.spawn(join::stay_in_touch(
+            host.clone(),
+            common.clone(),
+            place.peers.clone(),
+            shard.clone(),
+        )));
+        place
+            .door
+            .connect_clerk(move |who, question| join::answer(shard.clone(), way.clone(), who, question));
         let roster = place.peers.roster().clone();
         drop(host.spawn(give_numbers(host.clone(), common.clone(), router.clone(), roster)));
         drop(host.spawn(give_birth(
@@ -134,16 +145,13 @@ impl<H: Host> Membership<H> {
         let Some(cluster) = &common.config.cluster else { return };
         let kafka = common.config.kafka.iter().flat_map(|kafka| &kafka.listeners);
         let kafka = kafka.zip(&listening.kafka).map(|(told, at)| reached(told.advertised.as_ref(), *at));
-        let peers = match (&cluster.peer_advertised, cluster.members.get(&cluster.node)) {
-            (None, Some(known)) => known.clone(),
-            (told, _) => reached(told.as_ref(), cluster.listen),
-        };
+        let peers = cluster.own_address();
         let native = reached(cluster.native_advertised.as_ref(), listening.native);
         let said = Announcement {
-            node: cluster.node,
+            node: control.node(),
             directory: self.superblock.directory_id,
             batch_bytes_max: identity(cluster.node, &self.superblock).batch_bytes_max,
-            rack: String::new(),
+            rack: cluster.rack.clone(),
             addresses: Addresses { peers, native, kafka: kafka.collect() },
         };
         let Some(control) = control.control() else { return };
@@ -181,12 +189,6 @@ pub(crate) async fn carry_wishes<H: Host>(host: H, router: Rc<Router<H>>, wishes
     }
 }
 
-/// Where others reach what listens there.
-fn reached(told: Option<&Advertised>, at: SocketAddr) -> Address {
-    let host = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
-    Address { host, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
-}
-
 /// Has the metadata of a new cluster born, if it falls to this node: all of its nodes have to say who they are once more.
 async fn give_birth<H: Host>(
     host: H,
@@ -199,7 +201,7 @@ async fn give_birth<H: Host>(
     let mut told = String::new();
     while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
         let Some(control) = shard.control() else { return };
-        if control.metadata.with(|metadata| metadata.view().birth().is_some()) {
+        if control.view().is_cluster() {
             return;
         }
         if control.metadata.is_serving()
@@ -221,6 +223,16 @@ async fn propose_birth<H: Host>(
     peers: &PeerSide<H>,
     shard: &Rc<Shard<H>>,
 ) -> Result<()> {
+    let now = UnixMillis(host.wall_ms());
+    if superblock.member.as_ref().is_some_and(|member| member.known.len() == 1) {
+        // By itself; it may have been alone before, with topics.
+        let Superblock { directory_id, shards, .. } = *superblock;
+        shard.command(&Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now))).await?;
+        return shard
+            .command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | FEATURE_MOVES })
+            .await
+            .map(drop);
+    }
     let met = cluster::meet_all(host, cluster, peers.roster()).await?;
     // One that votes already must not be another one under the same number.
     let known = superblock.member.iter().flat_map(|member| &member.known);
@@ -235,14 +247,13 @@ async fn propose_birth<H: Host>(
         }
     }
     let others = met.into_iter().map(|(node, (_, who))| (node, who));
-    let all: BTreeMap<NodeId, _> = others.chain([(cluster.node, peers.roster().me())]).collect();
+    let all: BTreeMap<NodeId, _> = others.chain([(shard.node(), peers.roster().me())]).collect();
     let members = all.into_iter().map(|(id, who)| Member {
         id,
         directory: who.directory,
         shards: who.shards,
         batch_bytes_max: who.batch_bytes_max,
     });
-    let now = UnixMillis(host.wall_ms());
     let init = Init::cluster(superblock.cluster_id, members.collect(), now);
     shard.command(&Command::Init(init)).await.map(|_| ())
 }

@@ -3,6 +3,7 @@
 
 use crate::assembly::Common;
 use crate::cluster::{ClusterConfig, identity};
+use crate::join::{Listed, Roll};
 use crate::word::{Lines, Word};
 use bytes::Bytes;
 use flumen_cores::{GroupImage, MissingRecords, Request, Router};
@@ -15,11 +16,12 @@ use flumen_peers::{Asker, Audience, Door, Handoff, Links, Member, Roster};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// How often it is looked whether another node has another address.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The links of one core and its shards.
 pub(crate) struct PeerSide<H: Host> {
@@ -27,13 +29,15 @@ pub(crate) struct PeerSide<H: Host> {
     links: RefCell<BTreeMap<ShardId, Rc<Links<H>>>>,
     /// For what the core asks.
     own: RefCell<Option<Rc<Links<H>>>>,
+    /// The newest that another node has said of who the nodes are.
+    heard: RefCell<Roll>,
 }
 
 impl<H: Host> PeerSide<H> {
     /// Knows who this node is, and nobody else.
     pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerSide<H> {
         let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
-        PeerSide { roster, links: RefCell::default(), own: RefCell::default() }
+        PeerSide { roster, links: RefCell::default(), own: RefCell::default(), heard: RefCell::default() }
     }
 
     pub(crate) fn roster(&self) -> &Rc<Roster> {
@@ -69,6 +73,50 @@ impl<H: Host> PeerSide<H> {
     pub(crate) fn learn(&self, members: &[(NodeId, Member)], finalized: u64) {
         self.roster.set_members(members.iter().copied());
         self.roster.need(finalized & !FEATURES_OF_MEMBERS);
+    }
+
+    /// Keeps who the nodes are, until this node's own metadata have come so far.
+    pub(crate) fn hear(&self, roll: Roll) {
+        if roll.version > self.heard.borrow().version {
+            self.heard.replace(roll);
+        }
+    }
+
+    /// Where the nodes are. This one is among them: a partition may move from one of its shards to another.
+    pub(crate) fn members(
+        &self,
+        cluster: &ClusterConfig,
+        superblock: &Superblock,
+        view: &MetadataView,
+    ) -> Vec<(NodeId, Member)> {
+        let heard = self.heard.borrow();
+        let mut nodes =
+            if heard.version > view.version() { heard.nodes.clone() } else { Roll::of(view).nodes };
+        if nodes.is_empty() {
+            let first = superblock.member.iter().flat_map(|member| &member.known);
+            nodes.extend(first.map(|&(node, directory)| Listed {
+                node,
+                directory,
+                is_later: false,
+                address: None,
+            }));
+        }
+        let found = nodes.into_iter().filter_map(|Listed { node, directory, is_later, address }| {
+            let address = match (Some(node) == self.roster.me().node, cluster.listen) {
+                (true, any) if any.ip().is_unspecified() => {
+                    SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())
+                }
+                (true, own) => own,
+                // What this start was told is newer than what the other one said at its last start.
+                (false, _) => cluster
+                    .members
+                    .get(&node)
+                    .or(address.as_ref())
+                    .and_then(|at| cluster.names.find(&at.host, at.port))?,
+            };
+            Some((node, Member { directory, is_later, address }))
+        });
+        found.collect()
     }
 
     /// Ends all links.
@@ -187,33 +235,11 @@ pub(crate) async fn open_door<H: Host>(
     Ok(door)
 }
 
-/// Where the other nodes are: as this one was told at its start, else as they have said themselves.
-pub(crate) fn members(
-    cluster: &ClusterConfig,
-    superblock: &Superblock,
-    view: &MetadataView,
-) -> Vec<(NodeId, Member)> {
-    let first = superblock.member.iter().flat_map(|member| member.known.iter().copied());
-    let mut known: BTreeMap<NodeId, _> =
-        first.map(|(node, directory)| (node, (directory, false, cluster.members.get(&node)))).collect();
-    for node in view.nodes() {
-        let at = node.addresses.as_ref().map(|addresses| &addresses.peers);
-        // What this start was told is newer than what the other one said at its last start.
-        known.insert(node.id, (node.directory, node.is_later, cluster.members.get(&node.id).or(at)));
-    }
-    let others = known.into_iter().filter(|(node, _)| *node != cluster.node);
-    let found = others.filter_map(|(node, (directory, is_later, at))| {
-        let address = at.and_then(|at| cluster.names.find(&at.host, at.port))?;
-        Some((node, Member { directory, is_later, address }))
-    });
-    found.collect()
-}
-
 /// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.
 pub(crate) async fn keep_members<H: Host>(
     host: H,
     common: Common,
-    superblock: Superblock,
+    (superblock, peers): (Superblock, Rc<PeerSide<H>>),
     shard: Weak<Shard<H>>,
     lines: Lines<H>,
 ) {
@@ -223,7 +249,7 @@ pub(crate) async fn keep_members<H: Host>(
         let view = shard.control().map(|control| control.metadata.with(|metadata| metadata.view()));
         drop(shard);
         let view = view.unwrap_or_default();
-        let now = (members(cluster, &superblock, &view), view.features());
+        let now = (peers.members(cluster, &superblock, &view), view.features());
         if now != told {
             (0..common.cores).for_each(|core| lines.say(core, Word::Members(now.0.clone(), now.1)));
             told = now;

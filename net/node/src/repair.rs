@@ -48,19 +48,19 @@ pub async fn accept<H: Host>(
     let superblock = Superblock::load(host, data).await?.ok_or_else(|| {
         Error::new(Code::InvalidRequest, format!("{} holds no node: name its data directory", data.display()))
     })?;
-    if superblock.member.is_some() {
-        let message = "this directory belongs to a node of a cluster: the others have what is lost here, so nothing is given up";
-        return Err(Error::new(Code::InvalidRequest, message));
-    }
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(host, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {
         Error::new(Code::UnknownTopic, format!("there is no partition {partition} of a topic {topic} here"))
     })?;
+    let alone = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
+    if place.replicas.iter().any(|replica| replica.node != alone) {
+        let message = "this directory belongs to a node of a cluster: the others have what is lost here, so nothing is given up";
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
     let (group, home) = (place.group, place.shard());
     // The node's configuration is not known here, and may keep for ever what the house's default would delete meanwhile.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;
-    let alone = NodeId::FIRST;
     let config = ShardConfig {
         node: alone,
         members: vec![alone],

@@ -6,7 +6,7 @@ use crate::directory::shard_spec;
 use crate::kafka::KafkaSide;
 use crate::peers::PeerSide;
 use crate::word::{Lines, Word};
-use flumen_cores::{CONTROLLER, Router};
+use flumen_cores::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::control::Follow;
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::Host;
@@ -61,7 +61,10 @@ impl<H: Host> Stalls<H> {
             if let Some(peers) = &opened.peers {
                 peers.connect(host, &opened.router, &stall.shard);
                 drop(host.spawn(stall.shard.clone().run_preferred()));
-                drop(host.spawn(stall.shard.clone().run_members()));
+                let router = opened.router.clone();
+                drop(host.spawn(
+                    stall.shard.clone().run_members(move || Box::pin(router.ask_controller(MetadataVersion))),
+                ));
                 drop(host.spawn(stall.shard.clone().run_scrubber()));
             }
             opened.router.open(stall.shard.clone());

@@ -4,14 +4,15 @@
 use crate::greeting::Purpose;
 use crate::hello;
 use crate::roster::{Identity, Roster};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Listener, Stream};
 use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::net::{Shutdown, SocketAddr};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,6 +32,9 @@ pub struct Handoff<P> {
     pub(crate) unread: BytesMut,
 }
 
+/// Answers who has a question.
+type Clerk = Box<dyn Fn(Identity, Bytes) -> Pin<Box<dyn Future<Output = Vec<u8>>>>>;
+
 /// Accepts for the whole node.
 pub struct Door<H: Host> {
     host: H,
@@ -41,6 +45,7 @@ pub struct Door<H: Host> {
     /// Why the last ones were turned away: the same reasons again and again would fill a log.
     told: RefCell<VecDeque<String>>,
     send: Box<dyn Fn(Handoff<H::Parts>)>,
+    clerk: OnceCell<Clerk>,
 }
 
 impl<H: Host> Door<H> {
@@ -67,7 +72,22 @@ impl<H: Host> Door<H> {
             strangers: Cell::new(0),
             told: RefCell::default(),
             send: Box::new(send),
+            clerk: OnceCell::new(),
         }))
+    }
+
+    /// Has questions answered from now on, of whoever knows the secret. The first clerk stays.
+    pub fn connect_clerk<F: Future<Output = Vec<u8>> + 'static>(
+        &self,
+        clerk: impl Fn(Identity, Bytes) -> F + 'static,
+    ) {
+        let _ = self.clerk.set(Box::new(move |who, question| Box::pin(clerk(who, question))));
+    }
+
+    async fn answer(&self, stream: &H::Stream, who: Identity, unread: BytesMut) -> Result<()> {
+        let question = hello::hear(stream, unread).await?;
+        let Some(clerk) = self.clerk.get() else { return Ok(()) };
+        hello::say(stream, &clerk(who, question).await).await
     }
 
     /// Where it listens, with the real port.
@@ -107,6 +127,11 @@ impl<H: Host> Door<H> {
                 Ok(hello::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
                     (this.send)(handoff);
+                }
+                Ok(hello::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
+                    // Whoever gets no answer asks again.
+                    let _ = hello::in_time(&this.host, this.answer(&stream, identity, unread)).await;
+                    drop(stream.shutdown(Shutdown::Write));
                 }
                 Ok(hello::Caller { identity, .. }) => {
                     this.roster.note_claim(identity);

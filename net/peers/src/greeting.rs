@@ -22,6 +22,8 @@ pub(crate) enum Purpose {
     Link(ShardId),
     /// Only to know who is there.
     Introduction,
+    /// One question and its answer: to join, or to hear who the nodes are.
+    Inquiry,
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub(crate) struct Greeting {
     magic: [u8; 8],
     version_min: U16,
     version_max: U16,
-    /// 1 is a link, 2 an introduction. An answer repeats it.
+    /// 1 is a link, 2 an introduction, 3 an inquiry. An answer repeats it.
     purpose: U16,
     shard: U16,
     features_needed: U64,
@@ -52,6 +54,7 @@ impl Greeting {
         let (purpose, shard) = match purpose {
             Purpose::Link(shard) => (1, shard.0),
             Purpose::Introduction => (2, 0),
+            Purpose::Inquiry => (3, 0),
         };
         Greeting {
             magic: MAGIC,
@@ -106,6 +109,7 @@ impl Greeting {
         match self.purpose.get() {
             1 => Ok(Purpose::Link(ShardId(self.shard.get()))),
             2 => Ok(Purpose::Introduction),
+            3 => Ok(Purpose::Inquiry),
             other => {
                 Err(refused(format!("a connection for purpose {other} is newer than this build: upgrade it")))
             }
@@ -134,7 +138,7 @@ impl Greeting {
                 )));
             }
         }
-        if self.purpose()? == Purpose::Introduction {
+        if !matches!(self.purpose()?, Purpose::Link(_)) {
             return Ok(version);
         }
         match (self.identity().cluster, other.identity().cluster) {

@@ -15,7 +15,7 @@ use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Read, Stream};
-use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_REASON_BYTES_MAX};
+use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -59,6 +59,50 @@ pub async fn recognize<H: Host>(
     let called = call(host, roster, &me, address, Purpose::Link(ShardId(0))).await?;
     let _ = called.stream.shutdown(std::net::Shutdown::Both);
     Ok(called.is_later)
+}
+
+/// Puts a question to the clerk of the node at an address, whatever cluster that is in: see [`crate::Door::connect_clerk`].
+///
+/// # Errors
+/// As [`introduce`]; [`Code::Closed`] while it has no clerk.
+pub async fn inquire<H: Host>(
+    host: &H,
+    roster: &Roster,
+    address: SocketAddr,
+    question: &[u8],
+) -> Result<Bytes> {
+    let Called { stream, unread, .. } = call(host, roster, &roster.me(), address, Purpose::Inquiry).await?;
+    let answer = in_time(host, async {
+        say(&stream, question).await?;
+        hear(&stream, unread).await
+    })
+    .await;
+    let _ = stream.shutdown(std::net::Shutdown::Both);
+    answer
+}
+
+/// Gives up an inquiry that takes too long.
+pub(crate) async fn in_time<H: Host, T>(host: &H, inquiry: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Err(Error::new(Code::Timeout, "the other node does not answer in time"));
+    timeout(host, Duration::from_millis(2 * PEER_HELLO_MS_MAX), inquiry).await.unwrap_or_else(late)
+}
+
+/// Writes a question or an answer.
+pub(crate) async fn say<S: Stream>(stream: &S, said: &[u8]) -> Result<()> {
+    write(stream, [&(said.len() as u32).to_le_bytes(), said].concat().into()).await
+}
+
+/// Reads one, of somebody who has proven the secret.
+pub(crate) async fn hear<S: Stream>(stream: &S, unread: BytesMut) -> Result<Bytes> {
+    let mut received = Received(unread);
+    let bytes = received.take(stream, size_of::<u32>()).await?.get_u32_le() as usize;
+    if bytes > PEER_INQUIRY_BYTES_MAX {
+        return Err(refused(format!(
+            "the other node says {bytes} bytes, where {PEER_INQUIRY_BYTES_MAX} is the most"
+        )));
+    }
+    received.0.reserve(bytes);
+    received.take(stream, bytes).await
 }
 
 /// Connects to the shard of a member. Beside the stream comes what the other end has said behind its hello.
@@ -125,6 +169,9 @@ async fn greet<H: Host>(
     let mut received = Received::default();
     let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
     mine.agree(&theirs)?;
+    if purpose == Purpose::Inquiry && theirs.purpose()? != purpose {
+        return Err(refused("the other node runs a release that nobody can join: upgrade all nodes first"));
+    }
     let said = [mine.bytes(), theirs.bytes()];
     write(stream, Bytes::copy_from_slice(&prove(roster.secret(), Side::Caller, said))).await?;
     let word = received.take(stream, 1).await?.get_u8();
@@ -186,7 +233,7 @@ pub(crate) async fn answer<H: Host>(host: &H, roster: &Roster, stream: &H::Strea
 /// Whether somebody may speak here; and whether he came later than the cluster.
 fn may_enter(roster: &Roster, who: &Identity, purpose: Purpose) -> Result<bool> {
     match purpose {
-        Purpose::Introduction => Ok(false),
+        Purpose::Introduction | Purpose::Inquiry => Ok(false),
         Purpose::Link(shard) if shard.0 >= roster.me().shards => {
             Err(refused(format!("there is no shard {shard} here: this node has {}", roster.me().shards)))
         }

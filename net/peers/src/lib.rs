@@ -30,7 +30,7 @@ mod secret;
 mod tests;
 
 pub use door::{Door, Handoff};
-pub use hello::{introduce, recognize};
+pub use hello::{inquire, introduce, recognize};
 pub use inlet::Asker;
 pub use links::{Audience, Links};
 pub use roster::{Identity, Member, Roster};

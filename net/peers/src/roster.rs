@@ -107,7 +107,8 @@ impl Roster {
     }
 
     pub(crate) fn note_claim(&self, who: Identity) {
-        let known = who.node.and_then(|node| Some((node, self.member(node)?)));
+        let known =
+            who.node.filter(|_| who.node != self.me().node).and_then(|node| Some((node, self.member(node)?)));
         if let Some((node, _)) =
             known.filter(|(_, member)| who.cluster.is_none() && member.directory != who.directory)
         {

@@ -102,6 +102,7 @@ number! {
     bool = u8, |own: &bool| u8::from(*own), flag;
     GroupId = U64, |own: &GroupId| U64::new(own.0), |wire: U64| Ok(GroupId(wire.get()));
     Offset = U64, |own: &Offset| U64::new(own.0), |wire: U64| Ok(Offset(wire.get()));
+    flumen_model::PartitionNumber = U32, |own: &Self| U32::new(own.0), |wire: U32| Ok(Self(wire.get()));
     NodeId = U32, |own: &NodeId| U32::new(own.0), |wire: U32| Ok(NodeId(wire.get()));
     ShardId = U16, |own: &ShardId| U16::new(own.0), |wire: U16| Ok(ShardId(wire.get()));
     ProducerId = I64, |own: &ProducerId| I64::new(own.0), |wire: I64| Ok(ProducerId(wire.get()));

@@ -8,11 +8,15 @@ use uuid::Uuid;
 /// The oldest protocol version that is spoken here.
 pub const VERSION_MIN: u16 = 1;
 /// The newest protocol version that is spoken here.
-pub const VERSION_MAX: u16 = 3;
+pub const VERSION_MAX: u16 = 4;
 /// The first version whose clients follow leaders by themselves; older ones ask one node for everything.
 pub const VERSION_FOLLOWING: u16 = 2;
 /// The first version with queues.
 pub const VERSION_QUEUES: u16 = 3;
+/// The first version with orders to a cluster.
+pub const VERSION_ORDERS: u16 = 4;
+/// A node that cannot serve for want of the others still lets in whoever calls himself so.
+pub const RECOVERY_CLIENT_ID: &str = "flumen-recover";
 /// The feature bits that are known here: none yet.
 pub const FEATURES: u64 = 0;
 

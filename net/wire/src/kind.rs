@@ -194,6 +194,14 @@ kinds! {
         Settle = 23, SettleRequest => Empty, Answered, Owner;
         /// How queues stand.
         DescribeQueues = 24, DescribeQueuesRequest => DescribeQueuesReply, Answered, Any;
+        /// Has the cluster change its shape, and tells how far it is.
+        Order = 25, OrderRequest => OrderReply, Answered, First;
+        /// Has the cluster go on without most of its nodes, or tells what that would lose.
+        Recover = 26, RecoverRequest => RecoverReply, Answered, First;
+        /// Gives a topic more partitions.
+        GrowTopic = 27, GrowTopicRequest => MetadataVersion, Answered, First;
+        /// Where the replicas of a topic's partitions are.
+        Replicas = 28, ReplicasRequest => ReplicasReply, Answered, First;
     }
     pushes {
         /// Batches of a subscription; the correlation is its handle.
@@ -231,6 +239,9 @@ impl FrameKind {
         match self {
             FrameKind::Routes | FrameKind::Led => VERSION_FOLLOWING,
             FrameKind::Take | FrameKind::Settle | FrameKind::DescribeQueues => VERSION_QUEUES,
+            FrameKind::Order | FrameKind::Recover | FrameKind::GrowTopic | FrameKind::Replicas => {
+                VERSION_ORDERS
+            }
             _ => VERSION_MIN,
         }
     }

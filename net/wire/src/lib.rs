@@ -3,6 +3,7 @@
 //! field of a stranger decides how much is allocated.
 #![forbid(unsafe_code)]
 
+mod cluster;
 mod fetch;
 mod fields;
 pub mod frame;
@@ -22,6 +23,7 @@ mod routes;
 mod subscribe;
 mod topics;
 
+pub use cluster::*;
 pub use fetch::*;
 pub use frame::{FRAME_HEADER_BYTES, FrameHeader, Next};
 pub use hello::*;

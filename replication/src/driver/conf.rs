@@ -12,6 +12,9 @@ use raft::eraftpb::{self, EntryType, MessageType};
 /// safe, but the group might wait for it.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
+/// Those who are lost may have had newer terms, and clients refuse a leader of an older one than they know.
+const SEIZED_TERMS: u64 = 1024;
+
 impl Driver {
     /// Proposes a change made for the configuration of `made_for` ([`Driver::conf_index`]). It is in force when
     /// [`Driver::conf_index`] is the index given here. A change that was lost is made anew, from the
@@ -31,28 +34,95 @@ impl Driver {
         self.append_conf(change.encode())
     }
 
-    /// Makes the next step to a group of these voters, if it can be made now, and says whether they are the group already. A
-    /// newcomer learns until it has nearly everything. Then all who come and go do so in one change: the group never has fewer
-    /// voters than before.
-    pub fn approach(&mut self, wanted: &[ReplicaId]) -> bool {
-        let conf = self.conf().clone();
-        let newcomers: Vec<_> = wanted.iter().copied().filter(|id| !conf.voters.contains(id)).collect();
-        let leavers: Vec<_> = conf.members().filter(|id| !wanted.contains(id)).collect();
-        if newcomers.is_empty() && leavers.is_empty() {
+    /// Makes the next step to a group of these voters and learners, if it can be made now, and says whether they are the group
+    /// already. A newcomer learns until it could lead; in the place of the silent, until it follows. Then all who come and go do so in
+    /// one change, but for the leader, which hands over first: no election is needed.
+    ///
+    /// The caller vouches that each id still has the disk that it always had: one that was removed may come back.
+    pub fn approach(&mut self, voters: &[ReplicaId], learners: &[ReplicaId]) -> bool {
+        let (conf, own) = (self.conf().clone(), self.config.id);
+        if conf.is_of(voters, learners) {
             return true;
         }
-        let follows = |id: &ReplicaId| self.answers.has(*id) && self.matched(*id) > Some(Index(0));
-        let change = match newcomers.iter().find(|id| !conf.is_member(**id)) {
-            Some(id) => ConfChange::one(*id, Role::Learner),
-            None if newcomers.iter().all(follows) => {
-                let come = newcomers.into_iter().map(|id| (id, Role::Voter));
-                let go = leavers.into_iter().map(|id| (id, Role::Gone));
-                ConfChange { roles: come.chain(go).collect(), leave: Leave::Auto }
-            }
-            None => return false,
+        if conf.is_joint() || self.check_may_change(self.conf_index()).is_err() {
+            return false;
+        }
+        let wanted = || voters.iter().chain(learners);
+        let roles = if let Some(id) = wanted().find(|id| !conf.is_member(**id)) {
+            vec![(*id, Role::Learner)]
+        } else if let Some(id) = conf.learners.iter().find(|id| !wanted().any(|one| one == *id)) {
+            vec![(*id, Role::Gone)]
+        } else if let Some(next) =
+            voters.iter().find(|id| self.can_take_over(**id)).filter(|_| !voters.contains(&own))
+        {
+            self.transfer_leader(*next);
+            return false;
+        } else {
+            self.new_roles(voters, learners)
         };
+        let change = ConfChange { roles, leave: Leave::Auto };
         // What is refused now is asked for again.
-        let _ = self.propose_conf(self.conf_index(), &change);
+        let _ = change
+            .check(&conf, |_| false, |id| self.health(id))
+            .and_then(|()| self.append_conf(change.encode()));
+        false
+    }
+
+    fn can_take_over(&self, id: ReplicaId) -> bool {
+        self.may_lead(id) && self.health(id).caught_up
+    }
+
+    /// Who begins and ends to vote; nobody while a newcomer is not ready.
+    fn new_roles(&self, voters: &[ReplicaId], learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
+        let now = &self.conf().voters;
+        let come = voters.iter().filter(|id| !now.contains(id));
+        let go = now.iter().filter(|id| !voters.contains(id));
+        let is_urgent = now.len() >= voters.len() && go.clone().all(|id| !self.health(*id).alive);
+        let is_ready = |id: &ReplicaId| {
+            let abstains = self.answers.abstains(*id);
+            self.matched(*id) > Some(Index(0)) && abstains.is_some_and(|abstains| is_urgent || !abstains)
+        };
+        if !come.clone().all(is_ready) {
+            return Vec::new();
+        }
+        // Where none comes, a leader that leaves waits for whoever takes over.
+        let stays_led = voters.contains(&self.config.id) || come.clone().next().is_some();
+        let go = go.filter(|id| stays_led && **id != self.config.id);
+        let go = go.map(|id| (*id, if learners.contains(id) { Role::Learner } else { Role::Gone }));
+        come.map(|id| (*id, Role::Voter)).chain(go).collect()
+    }
+
+    /// Makes the next step to being the only voter without anybody's consent, and says whether it is. All that its log has counts as
+    /// committed. **What only others had is lost**; no replica with a newer log may ever be heard again.
+    pub fn seize(&mut self) -> bool {
+        let (conf, own, last) = (self.conf(), self.config.id, self.last_index());
+        let is_sole = conf.voters == [own] && !conf.is_joint();
+        if is_sole && (self.is_leader() || self.applied == last) {
+            return true;
+        }
+        if self.applied < self.commit() || self.is_writing() || self.is_installing() {
+            return false;
+        }
+        let mut entry = if self.commit() < last {
+            proposal(EntryKind::Noop, Bytes::new())
+        } else if conf.is_joint() {
+            proposal(EntryKind::Conf, Bytes::new())
+        } else {
+            let others = conf.voters.iter().filter(|id| **id != own).map(|id| (*id, Role::Learner));
+            let roles = others.chain([(own, Role::Voter)]).collect();
+            proposal(EntryKind::Conf, ConfChange { roles, leave: Leave::Auto }.encode())
+        };
+        // As if a leader had sent it: so it takes the way of all entries, to the disk and to the learners.
+        let raft = &mut self.raw.raft;
+        (entry.index, entry.term) = (last.next().0, raft.term + SEIZED_TERMS);
+        let (from, term, log_term, commit) = (u64::MAX, entry.term, raft.raft_log.last_term(), entry.index);
+        let mut m =
+            eraftpb::Message { from, to: own.0, term, log_term, index: last.0, commit, ..Default::default() };
+        m.set_msg_type(MessageType::MsgAppend);
+        m.entries.push(entry);
+        raft.step(m).expect("Raft takes what follows on its log");
+        raft.msgs.retain(|answer| answer.to != from);
+        self.forget_leader();
         false
     }
 

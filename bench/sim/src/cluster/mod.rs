@@ -1,4 +1,4 @@
-//! Three machines, or five, with a shipped node on each, under a seed that breaks everything between them: processes are killed and
+//! Three machines, or up to six, with a shipped node on each, under a seed that breaks everything between them: processes are killed and
 //! paused, machines lose their power, links are cut one way or both, disks are slow, hang or are full. Clients speak Kafka's
 //! protocol and follow the leaders. Then everything heals, and what replication promises is judged.
 //!
@@ -7,6 +7,8 @@
 //! - `guide` finds leaders; `line` sends, `reader` reads, `member` and `group` commit, `operator` makes and deletes, `verify` looks at
 //!   everything at the end.
 //! - `queue` is a queue beside the topic, with its workers.
+//! - [`shape`] lets nodes join, leave and die for good, and moves partitions.
+//! - [`scale`] is no seed: it counts what a very large cluster costs.
 //! - `judges` has what only several machines can break; the rest is the oracle's, as for a lone node.
 //! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many, and keeps a `logbook` of them.
 
@@ -22,7 +24,9 @@ pub mod plan;
 mod queue;
 mod reader;
 pub mod run;
+pub mod scale;
 mod scene;
+pub mod shape;
 pub mod shrink;
 mod site;
 mod stories;

@@ -1,6 +1,7 @@
 //! What a cluster's seed is like: how large its nodes are, who writes, and which troubles come when. A plan follows from seed
 //! and scenario; shrinking takes something away and changes nothing else.
 
+use super::shape::{Change, SHAPES};
 use super::stories::{STORIES, Story};
 use super::trouble::{Kind, Trouble, Whom};
 use super::{ANSWERS_WITHIN, NODES};
@@ -63,7 +64,7 @@ const MIXES: [ClusterScenario; 7] = [
 
 /// All of them, the mixed ones first.
 pub fn scenarios() -> impl Iterator<Item = &'static ClusterScenario> {
-    MIXES.iter().chain(&STORIES)
+    MIXES.iter().chain(&STORIES).chain(&SHAPES)
 }
 
 impl ClusterScenario {
@@ -110,6 +111,10 @@ pub struct ClusterPlan {
     pub scenario: &'static str,
     /// Machines.
     pub nodes: usize,
+    /// So many of them begin the cluster, where the others join later.
+    pub founders: Option<usize>,
+    /// What is done to its shape, in this order, beside the troubles.
+    pub changes: Vec<Change>,
     /// Cores of each node, and shards.
     pub cores: usize,
     /// The nodes begin with empty disks, else with formatted ones, which is much faster.
@@ -175,6 +180,8 @@ impl ClusterPlan {
             seed,
             scenario: scenario.name,
             nodes: NODES,
+            founders: None,
+            changes: Vec::new(),
             cores,
             is_new: chance.one_in(1, 12),
             partitions,
@@ -209,6 +216,11 @@ impl ClusterPlan {
 }
 
 impl ClusterPlan {
+    /// The machines that run from the start.
+    pub(super) fn first_nodes(&self) -> usize {
+        self.founders.unwrap_or(self.nodes)
+    }
+
     /// Whom a client asks when the node that it is `at` has named somebody, or nobody. It distrusts one that names itself; but not
     /// where it is judged how soon it is served, since the next node may be the dead one.
     pub(super) fn next_asked(&self, at: usize, named: Option<usize>) -> usize {
@@ -227,7 +239,7 @@ impl ClusterPlan {
     }
 }
 
-fn trouble(chance: &mut Chance, kinds: &[Kind], outage_max: Duration) -> Trouble {
+pub(super) fn trouble(chance: &mut Chance, kinds: &[Kind], outage_max: Duration) -> Trouble {
     let kind = *chance.pick(kinds).expect("a scenario with troubles has kinds of them");
     let whom = match chance.below(8) {
         0..4 => Whom::Leader,

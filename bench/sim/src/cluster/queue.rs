@@ -163,7 +163,7 @@ impl Queue {
 
     /// Its files on all disks, in words.
     fn stored(&self) -> Vec<String> {
-        let files = self.scene.sites.iter().flat_map(|site| {
+        let files = self.scene.used().flat_map(|site| {
             let files = site.machine.world().files().into_iter();
             files.map(|(path, _)| format!("node {} has {}", site.number + 1, path.display()))
         });

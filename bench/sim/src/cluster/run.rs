@@ -8,6 +8,7 @@ use super::operator::Operator;
 use super::plan::ClusterPlan;
 use super::queue::Queue;
 use super::scene::{Book, Scene};
+use super::shape::Architect;
 use super::site::{self, Site};
 use super::trouble::Trouble;
 use super::{FORMS_WITHIN, REPLICAS, SERVES_ON_WITHIN, TOPIC, guide::Guide, reader, verify};
@@ -185,6 +186,7 @@ async fn conduct(scene: &Rc<Scene>) {
     if !scene.wait(WORKS_FOR).await {
         return;
     }
+    let reshaped = host.spawn(Architect::new(scene).run());
     let mut under_way = Vec::new();
     for trouble in scene.plan.troubles.clone() {
         if !scene.wait(trouble.after).await {
@@ -206,6 +208,7 @@ async fn conduct(scene: &Rc<Scene>) {
     scene.say(|| "all troubles are over".to_string());
     scene.heal_links();
     scene.sites.iter().for_each(|site| site.heal());
+    reshaped.await;
     verify::all_are_served(scene, &lines).await;
     scene.end();
     verify::all_is_settled(scene, &lines).await;
@@ -249,7 +252,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
     let mut guide = Guide::new(scene, "operator", scene.key(0));
     let mut refusal = "no node is ready".to_string();
     while scene.host.now() < until && !scene.book.is_broken() {
-        if scene.sites.iter().all(|site| site.is_ready()) {
+        if scene.used().all(|site| site.is_ready()) {
             match create(scene, &mut guide).await {
                 Ok(()) => {
                     scene.say(|| format!("there is a topic {TOPIC}"));
@@ -291,6 +294,10 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
         node == plan.rotten && machines[node].world().fired().get("rot").is_some_and(|times| *times > 0)
     };
     for (node, machine) in machines.iter().enumerate() {
+        if book.unused.borrow().contains(&node) {
+            found.push(Some(Vec::new()));
+            continue;
+        }
         // What has rotted is called damaged. What is not called so is as good as everywhere else.
         if has_rotted(node) && is_called_damaged(machine.world().copy(), plan.seed) {
             book.stats.borrow_mut().count("disks that are called damaged", 1);

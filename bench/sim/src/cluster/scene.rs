@@ -25,6 +25,8 @@ pub(super) struct Book {
     pub(super) disks: RefCell<Disks>,
     pub(super) stats: RefCell<Stats>,
     pub(super) story: RefCell<Story>,
+    /// Machines that are no part of the cluster in the end.
+    pub(super) unused: RefCell<Vec<usize>>,
     /// Promises that are known to be broken, and not looked at.
     except: Vec<Promise>,
 }
@@ -38,6 +40,7 @@ impl Book {
             disks: RefCell::default(),
             stats: RefCell::default(),
             story: RefCell::new(story),
+            unused: RefCell::default(),
         }
     }
 
@@ -83,6 +86,8 @@ pub(super) struct Scene {
     orders: Cell<u64>,
     /// The nodes are as near to each other as they can be.
     is_near: Cell<bool>,
+    /// Since when the topic has three voters; before, an ack may mean one disk.
+    pub(super) replicated_since: Cell<Option<u64>>,
     /// Nobody sends anything new.
     is_over: Cell<bool>,
     began_at: u64,
@@ -100,6 +105,7 @@ impl Scene {
         let topic = book.oracle.borrow_mut().topics.asked(TOPIC, wish, host.now().0);
         let began_at = host.now().0;
         Scene {
+            replicated_since: Cell::new((plan.first_nodes() >= REPLICAS).then_some(0)),
             plan,
             host,
             cluster,
@@ -173,6 +179,11 @@ impl Scene {
         let number = Some(key.number);
         oracle.ledger.sending(Sent { id, producer, kind, topic, number, at, settled_at: None, home: None });
         (id, value(id, len))
+    }
+
+    /// The machines that the cluster has now.
+    pub(super) fn used(&self) -> impl Iterator<Item = &Rc<Site>> {
+        self.sites.iter().filter(|site| site.is_used())
     }
 
     pub(super) fn leader(&self) -> usize {
@@ -328,13 +339,15 @@ impl Scene {
             site.has_lost_disk_since(acked.since)
                 || self.book.disks.borrow_mut().has(site.number, site.machine.world(), acked.sequence)
         };
-        if 2 * self.sites.iter().filter(has).count() <= REPLICAS {
+        let voters =
+            if self.replicated_since.get().is_some_and(|since| since < acked.since) { REPLICAS } else { 1 };
+        if 2 * self.sites.iter().filter(has).count() <= voters {
             self.sites
                 .iter()
                 .for_each(|site| self.book.disks.borrow_mut().search(site.number, site.machine.world()));
         }
         let having: Vec<_> = self.sites.iter().filter(has).map(|site| site.number + 1).collect();
-        if 2 * having.len() <= REPLICAS {
+        if 2 * having.len() <= voters {
             let what = format!(
                 "node {} acked {} at {TOPIC} {} {:?}, and it is durable on {having:?} alone",
                 acked.node + 1,

@@ -39,6 +39,8 @@ pub(super) struct Site {
     nodes: usize,
     host: MemHost,
     running: RefCell<Running>,
+    /// It is a part of the cluster, or shall become one.
+    is_used: Cell<bool>,
     /// It is not started again before this.
     rests_until: Cell<u64>,
     /// Its node may give up: its disk does not do what it must.
@@ -64,8 +66,8 @@ struct Running {
 
 /// What the node tells.
 #[derive(Default)]
-struct Seen {
-    ready: OnceLock<()>,
+pub(super) struct Seen {
+    pub(super) ready: OnceLock<()>,
     failed: OnceLock<Error>,
 }
 
@@ -106,16 +108,23 @@ pub(super) fn limits() -> Limits {
     Limits { journal_bytes: JOURNAL_BYTES, ..Limits::simulation() }
 }
 
-/// What a node is started with.
+/// Where the native clients of a node go.
+pub(super) fn native(number: usize) -> SocketAddr {
+    SocketAddr::new(ip(number), NATIVE_PORT)
+}
+
+/// What a node is started with, in a cluster that begins with so many.
 pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     let own = |port| SocketAddr::new(ip(number), port);
     let member = |number: usize| {
         (NodeId(number as u32 + 1), Address { host: ip(number).to_string(), port: PEERS_PORT })
     };
     let cluster = ClusterConfig {
-        node: member(number).0,
+        node: Some(member(number).0),
+        join: (0..number).filter(|_| number >= nodes).map(|other| member(other).1).collect(),
+        rack: String::new(),
         listen: own(PEERS_PORT),
-        members: (0..nodes).map(member).collect(),
+        members: (0..nodes).filter(|_| number < nodes && nodes > 1).map(member).collect(),
         peer_advertised: None,
         native_advertised: None,
         secret: Some(Secret::from_file(&[b'x'; 64]).expect("it is long enough")),
@@ -130,7 +139,7 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     NodeConfig {
         data: DATA.into(),
         require_existing: false,
-        native: own(NATIVE_PORT),
+        native: native(number),
         kafka: Some(kafka),
         cluster: Some(cluster),
         shards: cores as u16,
@@ -148,14 +157,19 @@ fn start(machine: &ClusterMachine, number: usize, nodes: usize, cores: usize) ->
 }
 
 impl Site {
-    /// Starts the node for the first time.
+    /// Starts the node for the first time, unless it is to join later.
     pub(super) fn new(host: &MemHost, machine: ClusterMachine, number: usize, plan: &ClusterPlan) -> Site {
-        let running = RefCell::new(start(&machine, number, plan.nodes, plan.cores));
+        let running = RefCell::new(start(&machine, number, plan.first_nodes(), plan.cores));
+        let is_used = Cell::new(number < plan.first_nodes());
+        if !is_used.get() {
+            running.borrow().process.kill();
+        }
         Site {
             number,
             machine,
             cores: plan.cores,
-            nodes: plan.nodes,
+            nodes: plan.first_nodes(),
+            is_used,
             host: host.clone(),
             running,
             rests_until: Cell::new(0),
@@ -189,6 +203,20 @@ impl Site {
     pub(super) fn rot(&self) {
         self.is_rotten.set(true);
         self.excused.set(true);
+    }
+
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.get()
+    }
+
+    /// Whether its node is started, and started again.
+    pub(super) fn set_used(&self, is_used: bool) {
+        self.is_used.set(is_used);
+    }
+
+    /// Whether its node has heard that it was removed.
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.running.borrow().seen.failed.get().is_some_and(|error| error.message.contains("was removed"))
     }
 
     pub(super) fn is_rotten(&self) -> bool {
@@ -280,7 +308,7 @@ impl Site {
             let node = self.number + 1;
             if let Some(error) = running.seen.failed.get() {
                 scene.say(|| format!("node {node} gives up: {:?} {error}", error.code));
-                if !self.excused.get() {
+                if !self.excused.get() && !self.is_dismissed() {
                     scene.report(
                         Promise::NodeServes,
                         format!("node {node} gave up: {:?} {error}", error.code),
@@ -288,7 +316,7 @@ impl Site {
                 }
             }
             self.host.sleep(STARTS_AGAIN_AFTER).await;
-            while self.host.now().0 < self.rests_until.get() {
+            while self.host.now().0 < self.rests_until.get() || !self.is_used() {
                 self.host.sleep(Duration::from_millis(10)).await;
             }
             scene.say(|| format!("node {node} is started again"));

@@ -13,7 +13,7 @@ const LONG: Duration = Duration::from_secs(10);
 /// What a story wants other than a seed would draw it.
 pub(super) type Story = fn(&mut Chance, &mut ClusterPlan);
 
-const fn story(
+pub(super) const fn story(
     name: &'static str,
     about: &'static str,
     kinds: &'static [Kind],

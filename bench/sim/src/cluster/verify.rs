@@ -58,7 +58,7 @@ struct Lacking {
     behind: Vec<String>,
     /// Journals without room.
     crowded: Vec<String>,
-    /// Files of topics that are gone.
+    /// Replicas and files that should be gone.
     left: Vec<String>,
 }
 
@@ -90,14 +90,20 @@ pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
 
 /// Who lacks what, in words.
 async fn look(scene: &Rc<Scene>) -> Lacking {
-    let mut lacking = Lacking { spare: scene.plan.nodes - REPLICAS, ..Lacking::default() };
-    for site in &scene.sites {
+    let mut lacking = Lacking { spare: scene.used().count().saturating_sub(REPLICAS), ..Lacking::default() };
+    for site in scene.used() {
         // Its disk has lost something for good: what becomes of it is the others' to make good.
         if site.is_rotten() {
             continue;
         }
         look_at(scene, site, &mut lacking).await;
     }
+    let keys: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
+    let too_many =
+        keys.into_iter().filter(|key| lacking.without.get(key).copied().unwrap_or(0) < lacking.spare);
+    lacking
+        .left
+        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", scene.words(key))));
     lacking
 }
 
@@ -148,7 +154,14 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
         }
     }
     let is_left = |path: &str| match path.split_once("/t/") {
-        Some((_, topic)) => !topics.values().any(|id| topic.starts_with(&id.to_string())),
+        Some((at, topic)) => {
+            let here = shards
+                .iter()
+                .filter(|shard| at.ends_with(&format!("-{:02}", shard.shard.0)))
+                .flat_map(|shard| &shard.partitions);
+            let mut known = here.filter(|end| topics.values().any(|id| *id == end.topic));
+            !known.any(|end| topic.starts_with(&format!("{}/{}/", end.topic, end.number)))
+        }
         None => path.contains("/trash/"),
     };
     let files = site.machine.world().files();

@@ -10,6 +10,7 @@ use flumen_io::{Host, Read, Stream};
 use flumen_model::{Error, GroupId, Kind, ShardId};
 use flumen_wire::{Acks, ProduceReply, Request, decode_reply};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a question may take before its connection is given up.
@@ -51,12 +52,19 @@ pub struct Asker {
     host: MemHost,
     name: String,
     links: BTreeMap<ShardId, Link>,
+    /// A node of a cluster, which is spoken with in the newest protocol.
+    node: Option<SocketAddr>,
 }
 
 impl Asker {
     /// Somebody who has not asked yet.
     pub fn new(host: &MemHost, name: &str) -> Asker {
-        Asker { host: host.clone(), name: name.to_string(), links: BTreeMap::new() }
+        Asker { host: host.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
+    }
+
+    /// Somebody who asks one node of a cluster.
+    pub fn at(host: &MemHost, name: &str, node: SocketAddr) -> Asker {
+        Asker { node: Some(node), ..Asker::new(host, name) }
     }
 
     /// Asks once.
@@ -117,9 +125,10 @@ impl Asker {
     }
 
     async fn open(&self, shard: ShardId) -> Result<Link, Broken> {
-        let address = NATIVE.parse().expect("a constant address");
+        let address = self.node.unwrap_or_else(|| NATIVE.parse().expect("a constant address"));
         let stream = self.host.connect(address).await.map_err(|_| Broken)?;
-        let connection = Connection::open(&self.name, Some(shard)).expect("a short name");
+        let open = if self.node.is_some() { Connection::open_following } else { Connection::open };
+        let connection = open(&self.name, Some(shard)).expect("a short name");
         let mut link = Link { stream, connection };
         match link.event().await? {
             Event::Opened(hello) if hello.shard == shard => Ok(link),

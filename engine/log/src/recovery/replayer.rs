@@ -14,7 +14,7 @@ use crate::ways;
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_model::{Code, Error, GroupId, Lsn, Offset, Result};
-use flumen_replication::{Entry, EntryKind};
+use flumen_replication::{Entry, EntryKind, Point};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -110,6 +110,11 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
             return Ok(());
         };
         let is_entry = frame.kind.is_entry();
+        // Who is alone now may have had company: this was cut off before its checkpoint.
+        let is_overruled = |start: &Point| frame.index > start.index.0 && frame.term < start.term.0;
+        if is_entry && group.is_alone && lsn < group.base && is_overruled(&group.log.state().start) {
+            return Ok(());
+        }
         if is_entry && !group.is_alone {
             group.log.replaced_from(frame.index);
         }

@@ -27,6 +27,8 @@ pub enum Feature {
     Delays = 32,
     /// Replicas that take the place of damaged ones. Finalized like queues.
     RenewedReplicas = 64,
+    /// Nodes that join and leave, and replicas that move. Finalized like queues.
+    Moves = 128,
 }
 
 /// What every release reads that can be a member of a cluster: nodes need not tell each other of it.
@@ -38,7 +40,8 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::Queues as u64
     | Feature::ShareGroups as u64
     | Feature::Delays as u64
-    | Feature::RenewedReplicas as u64;
+    | Feature::RenewedReplicas as u64
+    | Feature::Moves as u64;
 
 /// How long a core waits for another that writes the superblock.
 const TURN_EVERY: Duration = Duration::from_millis(1);
@@ -46,7 +49,7 @@ const TURN_EVERY: Duration = Duration::from_millis(1);
 impl Feature {
     /// Those of some bits that a cluster finalizes, and that this build knows.
     pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
-        [Feature::Queues, Feature::ShareGroups, Feature::Delays, Feature::RenewedReplicas]
+        [Feature::Queues, Feature::ShareGroups, Feature::Delays, Feature::RenewedReplicas, Feature::Moves]
             .into_iter()
             .filter(move |feature| bits & *feature as u64 != 0)
     }
@@ -61,6 +64,7 @@ impl Feature {
             Feature::ShareGroups => "share groups",
             Feature::Delays => "delays of queues",
             Feature::RenewedReplicas => "renewed replicas",
+            Feature::Moves => "moves",
         }
     }
 }

@@ -8,3 +8,7 @@ pub const REPLICAS_MAX: usize = 3;
 pub const HOST_BYTES_MAX: usize = 255;
 /// Listeners for Kafka's clients that a node tells the others.
 pub const LISTENERS_MAX: usize = 16;
+/// The highest number of a node. None is given twice.
+pub const NODE_NUMBER_MAX: u32 = u16::MAX as u32;
+/// Replicas of a partition that moves: each new aim may add some, and none goes before an aim is reached.
+pub const MOVING_REPLICAS_MAX: usize = 32;

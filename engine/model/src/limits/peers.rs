@@ -41,10 +41,10 @@ pub const PEER_PAUSE_MS_MAX: u64 = 1_000;
 pub const PEER_SECRET_BYTES_MIN: usize = 16;
 /// The longest reason that a node gives when it turns another one away.
 pub const PEER_REASON_BYTES_MAX: usize = 512;
+/// The longest question or answer at the door: where all nodes of the largest cluster are.
+pub const PEER_INQUIRY_BYTES_MAX: usize = 64 << 10;
 /// Missing records come in pieces of this size, one at a time for each shard: an ack may have to wait for one.
 pub const FILL_PIECE_BYTES: usize = 256 << 10;
-/// A shard asks for no more missing records than this in a second: what is written now goes first.
-pub const FILL_BYTES_PER_SECOND: u64 = 64 << 20;
 /// So fast a shard reads what it has stored to look for rot: 2.5 TB a week.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Segments of missing records are no larger: a restart asks again for what is in none.

@@ -1,12 +1,14 @@
 //! The changes of the metadata, one function each: all or nothing. What refuses does so before the first write.
 
+mod members;
+mod moves;
 mod nodes;
 mod replace;
 
 use super::command::{AlterTopic, Command, CreateTopic};
 use super::factor::ReplicationFactor;
-use super::placement::{Places, Wanted};
-use super::topic::{FirstReplicas, Partition, Replica, Replicas, Tombstone, Topic, Unpurged};
+use super::placement::Wanted;
+use super::topic::{FirstReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
 use super::{Metadata, Outcome};
 use flumen_model::limits::TOPIC_PARTITIONS_MAX;
@@ -43,6 +45,7 @@ impl Metadata {
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::Refilled { node, directory } => self.refilled(*node, *directory),
             Command::RenewReplica { group, replica } => self.renew_replica(*group, *replica),
+            Command::Reshape(reshape) => self.reshape(reshape),
         }
     }
 
@@ -66,7 +69,7 @@ impl Metadata {
                 "a topic has at least one partition: ask for 1 or more".to_string(),
             ));
         }
-        create.replication.check(self.tables.nodes.len())?;
+        create.replication.check(self.tables.size())?;
         if !self.tables.is_cluster() && create.replication != ReplicationFactor::Cluster {
             return Err(invalid("a node that is alone keeps no replication factor: leave it out"));
         }
@@ -113,11 +116,18 @@ impl Metadata {
                 format!("{total} partitions are too many: a topic has at most {TOPIC_PARTITIONS_MAX}");
             return Err(invalid_partitions(message));
         }
-        let replicas = replication.replicas(self.tables.nodes.len());
+        let replicas = replication.replicas(self.tables.size());
         let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_used_up);
         let group_end = end(self.next_group, partitions.into())?;
         let replica_end = end(self.next_replica, u64::from(partitions) * replicas as u64)?;
-        let wanted = Wanted { partitions, replicas, first_group: self.next_group, old, per_shard_max };
+        let wanted = Wanted {
+            partitions,
+            replicas,
+            first_group: self.next_group,
+            old,
+            per_shard_max,
+            minds_racks: self.tables.has_moves(),
+        };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;
         let mut ids = (self.next_replica..).map(ReplicaId);
         let partition = |(places, number): (Places, u32)| {
@@ -126,9 +136,16 @@ impl Metadata {
             Partition {
                 number: PartitionNumber(first + number),
                 group: GroupId(self.next_group + u64::from(number)),
-                born: FirstReplicas { lowest: replicas[0].id, count: replicas.len() as u16 },
+                // The second of two is a copy, and comes as any later replica does.
+                born: FirstReplicas {
+                    lowest: replicas[0].id,
+                    count: if replicas.len() == 2 { 1 } else { replicas.len() as u16 },
+                },
                 replicas,
                 leader_epoch_base: 0,
+                is_single: replication.is_single(),
+                moving: None,
+                retired: Vec::new(),
             }
         };
         let partitions: Vec<_> = places.into_iter().zip(0..).map(partition).collect();
@@ -159,8 +176,12 @@ impl Metadata {
         self.topic(id)?;
         let tables = self.tables_mut();
         let topic = tables.take(id).expect("it was there a line above");
-        let unpurged = topic.partitions.iter().flat_map(|Partition { group, replicas, .. }| {
-            replicas.iter().map(|&Replica { node, shard, .. }| Unpurged { group: *group, node, shard })
+        let unpurged = topic.partitions.iter().flat_map(|partition| {
+            partition.stored().map(|&Replica { node, shard, .. }| Unpurged {
+                group: partition.group,
+                node,
+                shard,
+            })
         });
         let tombstone = Tombstone { topic: id, name: topic.name.clone(), replicas: unpurged.collect() };
         tables.tombstones.insert(id, Arc::new(tombstone));

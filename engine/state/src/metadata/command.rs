@@ -5,6 +5,7 @@ use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::flat::{Reader, Reading, put_count, put_head, put_string};
 use super::node::{Announcement, MEMBER_BYTES, Member, NodeState, put_member, read_flag, read_member};
+use super::reshape::Reshape;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::topic::{TopicName, TopicSettings};
@@ -91,6 +92,8 @@ pub enum Command {
         /// The damaged one.
         replica: ReplicaId,
     },
+    /// Changes who the nodes are, or where partitions lie.
+    Reshape(Reshape),
 }
 
 /// The birth of the metadata.
@@ -256,6 +259,7 @@ impl Command {
                 out.put_u32_le(node.0);
                 out.put_u8((*away).into());
             }
+            Command::Reshape(reshape) => reshape.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
             Command::RenewReplica { group, replica } => {
                 out.put_u64_le(group.0);
@@ -305,6 +309,7 @@ impl Command {
             (14, 1) => {
                 Command::RenewReplica { group: GroupId(reader.u64()?), replica: ReplicaId(reader.u64()?) }
             }
+            (_, 1) => Command::Reshape(Reshape::read(&mut reader, kind)?),
             _ => return Err(reader.unsupported(kind, version)),
         };
         if command.version() != version {
@@ -341,6 +346,7 @@ impl Command {
             Command::ReplaceNode(_) => 12,
             Command::Refilled { .. } => 13,
             Command::RenewReplica { .. } => 14,
+            Command::Reshape(reshape) => reshape.kind(),
         }
     }
 }

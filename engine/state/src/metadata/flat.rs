@@ -117,6 +117,11 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// A count and so many items, none of them empty. Memory grows with what was read.
+    pub(crate) fn list<T, L: FromIterator<T>>(&mut self, read: impl Fn(&mut Self) -> Result<T>) -> Result<L> {
+        (0..self.count(1)?).map(|_| read(self)).collect()
+    }
+
     /// A string: `u32` length and UTF-8.
     pub(crate) fn string(&mut self) -> Result<&'a str> {
         let len = self.u32()? as usize;
@@ -146,6 +151,12 @@ pub(crate) fn put_string(out: &mut BytesMut, string: &str) {
 pub(crate) fn put_count(out: &mut BytesMut, count: usize) {
     let count = u32::try_from(count).expect("limits keep every count and length below 4 GiB");
     out.put_u32_le(count);
+}
+
+/// Appends a count and the items.
+pub(crate) fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
+    put_count(out, items.len());
+    items.iter().for_each(|item| put(out, item));
 }
 
 /// Appends a fixed part.

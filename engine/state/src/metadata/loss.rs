@@ -1,9 +1,10 @@
 //! What the loss of nodes means for partitions: what stands still, and what one more lost node would stop. A pure function
 //! of the metadata and of who is alive.
 
-use super::topic::{Partition, Replica};
+use super::topic::{Partition, Place};
 use super::view::MetadataView;
 use flumen_model::NodeId;
+use flumen_model::limits::REPLICAS_MAX;
 use std::collections::BTreeMap;
 
 /// How partitions stand while some nodes may be away.
@@ -13,6 +14,8 @@ pub struct Standing {
     pub stopped: usize,
     /// For each node that is alive, how many partitions would stop with it that go on now.
     pub stop_with: BTreeMap<NodeId, usize>,
+    /// By node, how many partitions have acked records that no other one must have.
+    pub lost_with: BTreeMap<NodeId, usize>,
     /// Partitions that have one replica because their topic asked for one: they stop with its node, whatever the others do.
     pub single_by_wish: usize,
     /// Replicas that are away, or that the cluster could give and has not made yet.
@@ -25,13 +28,10 @@ impl MetadataView {
         let alive = self.nodes().iter().map(|node| node.id).filter(|node| is_alive(*node));
         let mut standing =
             Standing { stop_with: alive.map(|node| (node, 0)).collect(), ..Standing::default() };
-        for topic in self.topics() {
-            let wanted = topic.replication.replicas(self.nodes().len());
-            let is_single = topic.replication.is_single();
-            for partition in &topic.partitions {
-                standing.add(partition, wanted);
-                standing.single_by_wish += usize::from(is_single);
-            }
+        let most = self.size().min(REPLICAS_MAX);
+        for partition in self.partitions() {
+            standing.add(partition, if partition.is_single { 1 } else { most });
+            standing.single_by_wish += usize::from(partition.is_single);
         }
         standing
     }
@@ -39,12 +39,18 @@ impl MetadataView {
 
 impl Standing {
     fn add(&mut self, partition: &Partition, wanted: usize) {
-        let is_alive = |replica: &&Replica| self.stop_with.contains_key(&replica.node);
-        let here = partition.replicas.iter().filter(is_alive).count();
+        // Until a move is over, nobody counts on those that come.
+        let places =
+            partition.moving.as_ref().map_or_else(|| partition.places(), |moving| moving.before.clone());
+        let is_alive = |(node, _): &&Place| self.stop_with.contains_key(node);
+        let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);
-        let voters = partition.voters();
+        let voters = if places.len() == 2 { &places[..1] } else { &places[..] };
+        if let [(only, _)] = voters {
+            *self.lost_with.entry(*only).or_default() += 1;
+        }
         let majority = voters.len() / 2 + 1;
-        let voting: Vec<_> = voters.iter().filter(is_alive).map(|replica| replica.node).collect();
+        let voting: Vec<_> = voters.iter().filter(is_alive).map(|(node, _)| *node).collect();
         if voting.len() < majority {
             self.stopped += 1;
         } else if voting.len() == majority {

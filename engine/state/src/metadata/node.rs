@@ -4,7 +4,7 @@
 use super::flat::{Reader, put_count, put_string};
 use super::state_replica::state_replica;
 use bytes::{BufMut, BytesMut};
-use flumen_model::limits::{HOST_BYTES_MAX, LISTENERS_MAX, NAME_BYTES_MAX};
+use flumen_model::limits::{HOST_BYTES_MAX, LISTENERS_MAX, NAME_BYTES_MAX, NODE_NUMBER_MAX};
 use flumen_model::{NodeId, Result};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ pub struct Node {
     pub id: NodeId,
     /// The data directory that the number is bound to.
     pub directory: Uuid,
-    /// Another directory had the number before, and was lost: what this one has came to it from others.
+    /// It has joined, or another directory had the number before: what this one has came to it from others.
     pub is_later: bool,
     /// It has not yet everything again that was lost with its disk.
     pub is_lacking: bool,
@@ -33,6 +33,21 @@ pub struct Node {
     pub rack: String,
     /// Where it listens; none before its first start as part of a cluster.
     pub addresses: Option<Addresses>,
+    /// Where it listened for the others when it joined, or came back elsewhere; until it announces all its addresses.
+    pub joined_at: Option<Address>,
+    /// It shall vote in the state groups; the others only follow them.
+    pub votes: bool,
+    /// By [`Side`], the bytes a second that moves may take of it; 0 where nobody has said.
+    pub throttles: [u64; 2],
+}
+
+/// What a node is to a partition that moves, in Kafka's words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// It gives records.
+    Leader = 0,
+    /// It fetches them.
+    Follower = 1,
 }
 
 /// Whether a node takes new replicas.
@@ -44,10 +59,14 @@ pub enum NodeState {
     Active = 0,
     /// Only where the others are too few: it shall be emptied.
     Draining = 1,
+    /// It does not, and is removed once it is empty.
+    Leaving = 2,
+    /// As that, and a person has given up what it has: nobody speaks with it any more.
+    Lost = 3,
 }
 
 /// Where something listens, as others reach it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// A name or an IP address.
     pub host: String,
@@ -109,7 +128,25 @@ impl Node {
             batch_bytes_max,
             rack: String::new(),
             addresses: None,
+            joined_at: None,
+            votes: true,
+            throttles: [0; 2],
         }
+    }
+
+    /// Whether it is to be a part of the cluster in future.
+    pub fn stays(&self) -> bool {
+        matches!(self.state, NodeState::Active | NodeState::Draining)
+    }
+
+    /// Where it listens for the others, as it has said last.
+    pub fn peer_address(&self) -> Option<&Address> {
+        self.joined_at.as_ref().or(self.addresses.as_ref().map(|addresses| &addresses.peers))
+    }
+
+    /// Whether two nodes are known to fail together.
+    pub fn shares_rack(&self, other: &Node) -> bool {
+        !self.rack.is_empty() && self.rack == other.rack
     }
 
     /// Its replica of each state group.
@@ -117,7 +154,7 @@ impl Node {
         state_replica(self.id, self.is_later.then_some(self.directory))
     }
 
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    pub(super) fn put(&self, out: &mut BytesMut, version: u16) {
         put_member(
             out,
             &Member {
@@ -136,16 +173,26 @@ impl Node {
             put_string(out, &self.rack);
             addresses.put(out);
         }
+        if version > 2 {
+            out.put_u8(self.votes.into());
+            self.throttles.iter().for_each(|rate| out.put_u64_le(*rate));
+            out.put_u8(self.joined_at.is_some().into());
+            self.joined_at.iter().for_each(|address| address.put(out));
+        }
     }
 
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Node> {
-        let node = Node::born(&read_member(reader)?);
+    pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
+        let mut node = Node::born(&read_member(reader)?);
         let state = NodeState::read(reader)?;
         let (away, is_later, is_lacking) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
         let (rack, addresses) = match read_flag(reader)? {
             false => (String::new(), None),
             true => (reader.string()?.to_string(), Some(Addresses::read(reader)?)),
         };
+        if version > 2 {
+            (node.votes, node.throttles) = (read_flag(reader)?, [reader.u64()?, reader.u64()?]);
+            node.joined_at = read_flag(reader)?.then(|| Address::read(reader)).transpose()?;
+        }
         Ok(Node { state, away, is_later, is_lacking, rack, addresses, ..node })
     }
 }
@@ -155,6 +202,8 @@ impl NodeState {
         match reader.u8()? {
             0 => Ok(NodeState::Active),
             1 => Ok(NodeState::Draining),
+            2 => Ok(NodeState::Leaving),
+            3 => Ok(NodeState::Lost),
             _ => Err(reader.malformed("a node is in no state that this release knows")),
         }
     }
@@ -180,13 +229,26 @@ impl Addresses {
     }
 }
 
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
 impl Address {
-    fn put(&self, out: &mut BytesMut) {
+    pub(super) fn is_reachable(&self) -> bool {
+        (1..=HOST_BYTES_MAX).contains(&self.host.len()) && self.port > 0
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
         put_string(out, &self.host);
         out.put_u16_le(self.port);
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Address> {
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Address> {
         Ok(Address { host: reader.string()?.to_string(), port: reader.u16()? })
     }
 }
@@ -213,12 +275,10 @@ impl Announcement {
 
 /// Whether others can use what a node says of itself, and it is within the limits.
 pub(super) fn is_sound(batch_bytes_max: u32, rack: &str, addresses: &Addresses) -> bool {
-    let is_reachable =
-        |address: &Address| (1..=HOST_BYTES_MAX).contains(&address.host.len()) && address.port > 0;
     batch_bytes_max > 0
         && rack.len() <= NAME_BYTES_MAX
         && addresses.kafka.len() <= LISTENERS_MAX
-        && addresses.all().all(is_reachable)
+        && addresses.all().all(Address::is_reachable)
 }
 
 pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
@@ -248,9 +308,15 @@ pub(super) fn read_member(reader: &mut Reader<'_>) -> Result<Member> {
     })
 }
 
-/// Whether these are the numbers, directories and shards of a cluster: numbered from 1, each with a directory of its own.
-pub(super) fn are_members(members: impl ExactSizeIterator<Item = (NodeId, Uuid, u16)> + Clone) -> bool {
-    let numbered = (1..).zip(members.clone()).all(|(number, (id, _, shards))| id.0 == number && shards > 0);
+/// Whether these are the numbers, directories and shards of a cluster, each with a directory of its own. Numbers rise from 1, and
+/// have no gaps unless nodes may have come and gone.
+pub(super) fn are_members(
+    members: impl ExactSizeIterator<Item = (NodeId, Uuid, u16)> + Clone,
+    has_gaps: bool,
+) -> bool {
+    let highest = if has_gaps { NODE_NUMBER_MAX } else { members.len() as u32 };
+    let numbered = members.clone().all(|(id, _, shards)| (1..=highest).contains(&id.0) && shards > 0)
+        && members.clone().is_sorted_by(|one, next| one.0 < next.0);
     let count = members.len();
     numbered && members.map(|(_, directory, _)| directory).collect::<BTreeSet<_>>().len() == count
 }

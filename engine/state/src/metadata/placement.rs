@@ -3,15 +3,11 @@
 //! without a new version of the commands that place: builds that place differently would diverge.
 
 use super::node::{Node, NodeState};
-use super::topic::{Partition, Replica};
+use super::topic::{Partition, Places, Replica};
 use flumen_model::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
-use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
-
-/// Where a partition's replicas go, whoever shall lead it first.
-pub(super) type Places = SmallVec<[(NodeId, ShardId); REPLICAS_MAX]>;
 
 /// New partitions of one topic.
 pub(super) struct Wanted<'a> {
@@ -25,6 +21,8 @@ pub(super) struct Wanted<'a> {
     pub(super) old: &'a [Partition],
     /// The most that a shard may hold.
     pub(super) per_shard_max: u32,
+    /// Whether racks count: releases without moves do not look at them.
+    pub(super) minds_racks: bool,
 }
 
 /// What each shard holds, the deleted ones included that still take room, and how many partitions each node leads first.
@@ -52,8 +50,15 @@ impl Loads {
 
     /// Counts a partition that lives.
     pub(super) fn add(&mut self, partition: &Partition) {
-        partition.replicas.iter().for_each(|replica| self.hold(replica.node, replica.shard));
+        partition.stored().for_each(|replica| self.hold(replica.node, replica.shard));
         *self.leads.entry(partition.replicas[0].node).or_default() += 1;
+    }
+
+    /// Counts a partition as it is now, in place of what it was.
+    pub(super) fn exchange(&mut self, old: &Partition, new: &Partition) {
+        old.stored().for_each(|replica| self.release(replica.node, replica.shard));
+        self.delete(old);
+        self.add(new);
     }
 
     /// A partition is deleted: it takes room until it is purged, and nobody leads it.
@@ -66,20 +71,24 @@ impl Loads {
     /// # Errors
     /// [`Code::LimitReached`] when they do not fit under the limit.
     pub(super) fn place(&self, nodes: &[Node], wanted: &Wanted<'_>) -> Result<Vec<Places>> {
-        let mut candidates: Vec<_> =
-            nodes.iter().map(|node| Candidate::new(self, node, wanted.old)).collect();
+        let mut candidates: Vec<_> = nodes
+            .iter()
+            .filter(|node| node.stays())
+            .map(|node| Candidate::new(self, node, wanted.old))
+            .collect();
+        candidates.sort_by_key(|candidate| !candidate.node.votes);
         let groups = (wanted.first_group..).take(wanted.partitions as usize);
         groups
             .map(|group| {
-                place_one(&mut candidates, group, wanted).ok_or_else(|| self.full(nodes, &candidates, wanted))
+                place_one(&mut candidates, group, wanted).ok_or_else(|| self.full(&candidates, wanted))
             })
             .collect()
     }
 
-    fn full(&self, nodes: &[Node], candidates: &[Candidate], wanted: &Wanted<'_>) -> Error {
+    fn full(&self, candidates: &[Candidate<'_>], wanted: &Wanted<'_>) -> Error {
         let Wanted { partitions, per_shard_max, .. } = wanted;
-        let full = candidates.iter().zip(nodes).filter(|(candidate, _)| !candidate.has_room(*per_shard_max));
-        let full = full.map(|(_, node)| {
+        let full = candidates.iter().filter(|candidate| !candidate.has_room(*per_shard_max));
+        let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
             let (id, held, shards) = (node.id, of.sum::<u64>(), node.shards);
             format!("node {id} holds {held} and may hold {per_shard_max} on each of {shards} shards")
@@ -104,27 +113,31 @@ fn less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
 }
 
 /// Chooses the nodes of one partition and a shard on each; `None` when too few have room.
-fn place_one(candidates: &mut [Candidate], group: u64, wanted: &Wanted<'_>) -> Option<Places> {
-    let mut places = Places::new();
+fn place_one(candidates: &mut [Candidate<'_>], group: u64, wanted: &Wanted<'_>) -> Option<Places> {
+    let (mut places, mut taken) = (Places::new(), Vec::new());
     while places.len() < wanted.replicas {
         let is_first = places.is_empty();
         // Two nodes are one voter and its copies: all voters on one node, or the loss of either would stop something.
         let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
-            candidate.has_room(wanted.per_shard_max) && places.iter().all(|(node, _)| *node != candidate.node)
+            candidate.has_room(wanted.per_shard_max)
+                && places.iter().all(|(node, _)| *node != candidate.node.id)
         });
-        let best = free.min_by_key(|candidate| match is_first {
-            true => candidate.rank_to_lead(group),
-            false => candidate.rank_to_follow(group),
-        });
-        places.push(best?.take(is_first));
+        let best = free.min_by_key(|candidate| {
+            let beside =
+                taken.iter().filter(|other: &&&Node| wanted.minds_racks && candidate.node.shares_rack(other));
+            let rank = if is_first { candidate.rank_to_lead(group) } else { candidate.rank_to_follow(group) };
+            (candidate.unwanted, beside.count(), rank)
+        })?;
+        taken.push(best.node);
+        places.push(best.take(is_first));
     }
     Some(places)
 }
 
 /// A node that may get replicas, with what it would have by then.
-struct Candidate {
-    node: NodeId,
+struct Candidate<'a> {
+    node: &'a Node,
     /// Whether it is away, and whether it shall be emptied: then the others come first.
     unwanted: (bool, bool),
     /// Partitions that it leads first and holds, of this topic and of all.
@@ -136,16 +149,16 @@ struct Candidate {
 }
 
 /// The lowest is the best.
-type Rank = ((bool, bool), u32, u32, u32, u32, u64);
+type Rank = (u32, u32, u32, u32, u64);
 
-impl Candidate {
-    fn new(loads: &Loads, node: &Node, topic: &[Partition]) -> Candidate {
+impl<'a> Candidate<'a> {
+    fn new(loads: &Loads, node: &'a Node, topic: &[Partition]) -> Candidate<'a> {
         let id = node.id;
         let by_load: BinaryHeap<_> =
             (0..node.shards).map(|shard| Reverse((loads.of(id, ShardId(shard)), shard))).collect();
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {
-            node: id,
+            node,
             unwanted: (node.away, node.state == NodeState::Draining),
             topic_leads: topic.iter().filter(|partition| is_here(&partition.replicas[0])).count() as u32,
             leads: loads.leads.get(&id).copied().unwrap_or(0),
@@ -162,19 +175,19 @@ impl Candidate {
     /// A topic's load is spread first, then that of all: one busy topic must not meet one node.
     fn rank_to_lead(&self, group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (self.unwanted, topic_leads, leads, topic_held, held, self.lot(group))
+        (topic_leads, leads, topic_held, held, self.lot(group))
     }
 
     /// Among equals whoever leads more already: the others keep their room for when it is their turn.
     fn rank_to_follow(&self, group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (self.unwanted, topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.lot(group))
+        (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.lot(group))
     }
 
     /// Decides between equals, another way for each group: by number the same few nodes would always share their
     /// partitions, and the load of a dead one would fall on two others.
     fn lot(&self, group: u64) -> u64 {
-        let mixed = (group ^ (u64::from(self.node.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (group ^ (u64::from(self.node.id.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
     }
 
@@ -187,6 +200,6 @@ impl Candidate {
         let mut least = self.by_load.peek_mut().expect("it has room");
         let Reverse((held, shard)) = *least;
         *least = Reverse((held + 1, shard));
-        (self.node, ShardId(shard))
+        (self.node.id, ShardId(shard))
     }
 }

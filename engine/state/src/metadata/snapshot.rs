@@ -5,17 +5,17 @@ mod restoring;
 mod rows;
 
 use super::Metadata;
-use super::flat::{Reader, Reading, put_count, put_fixed};
+use super::flat::{Reader, Reading, put_count, put_fixed, put_list};
 use super::node::{MEMBER_BYTES, Node};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, NodeId, Result};
 use restoring::Restoring;
 use rows::{TOMBSTONE_BYTES_MIN, TOPIC_BYTES_MIN, put_tombstone, put_topic, read_tombstone, read_topic};
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The version that a cluster writes. A node that is alone writes version 1.
-const VERSION: u16 = 2;
+/// The version that a cluster with moves writes; one without them writes 2, and a node that is alone 1.
+const VERSION: u16 = 3;
 
 const READING: Reading = Reading { what: "metadata snapshot", malformed: Code::Corrupt };
 
@@ -47,7 +47,12 @@ impl Metadata {
         put_fixed(&mut out, &self.head());
         if version > 1 {
             put_count(&mut out, tables.nodes.len());
-            tables.nodes.iter().for_each(|node| node.put(&mut out));
+            tables.nodes.iter().for_each(|node| node.put(&mut out, version));
+        }
+        if version > 2 {
+            put_list(&mut out, &tables.removed, |out, node| out.put_u32_le(node.0));
+            out.put_u64_le(tables.voters_ticket);
+            out.put_u64_le(tables.balance_ticket);
         }
         put_count(&mut out, tables.topics.len());
         tables.topics.iter().for_each(|(_, topic)| put_topic(&mut out, topic, version));
@@ -73,10 +78,14 @@ impl Metadata {
             1 => restoring::alone(head),
             _ => {
                 let count = reader.count(MEMBER_BYTES)?;
-                (0..count).map(|_| Node::read(&mut reader)).collect::<Result<_>>()?
+                (0..count).map(|_| Node::read(&mut reader, version)).collect::<Result<_>>()?
             }
         };
         let mut restoring = Restoring::new(head, nodes).map_err(|why| reader.malformed(why))?;
+        if version > 2 {
+            let removed = reader.list(|reader| reader.u32().map(NodeId))?;
+            restoring.shape(removed, reader.u64()?, reader.u64()?).map_err(|why| reader.malformed(why))?;
+        }
         for _ in 0..reader.count(TOPIC_BYTES_MIN)? {
             let topic = read_topic(&mut reader, version)?;
             restoring.topic(topic).map_err(|why| reader.malformed(why))?;
@@ -93,7 +102,7 @@ impl Metadata {
     }
 
     fn format(&self) -> u16 {
-        if self.tables.is_cluster() { VERSION } else { 1 }
+        1 + u16::from(self.tables.is_cluster()) + u16::from(self.tables.has_moves())
     }
 
     fn head(&self) -> Head {

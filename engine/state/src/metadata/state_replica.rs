@@ -2,16 +2,17 @@
 //! they are; and one that had the number before on a lost disk is never meant.
 
 use flumen_model::NodeId;
-use flumen_model::limits::NODES_MAX;
+use flumen_model::limits::NODE_NUMBER_MAX;
 use flumen_replication::ReplicaId;
 use uuid::Uuid;
 
-/// Set in the ids of all replicas that came later than the cluster.
+/// Set in the ids of replicas that came later than the cluster, where the number of their node is short.
 const LATER: u64 = 1 << 63;
-/// The node's number.
-const NODE_BITS: u32 = 8;
+/// The node's number in those, and in all others.
+const SHORT_BITS: u32 = 8;
+const NODE_BITS: u32 = 16;
 
-const _: () = assert!(NODES_MAX < 1 << NODE_BITS);
+const _: () = assert!(NODE_NUMBER_MAX < 1 << NODE_BITS);
 
 /// The replica that a node has of each state group. The first ones have their node's number; a directory that took the number
 /// over later has a replica of its own, whose votes nobody takes for those of the lost one.
@@ -20,14 +21,20 @@ pub fn state_replica(node: NodeId, later: Option<Uuid>) -> ReplicaId {
         None => ReplicaId(node.0.into()),
         Some(directory) => {
             let chance = directory.as_u128() as u64;
-            ReplicaId(LATER | chance << NODE_BITS | u64::from(node.0))
+            let high = if node.0 < 1 << SHORT_BITS {
+                LATER | chance << SHORT_BITS
+            } else {
+                (chance | 1) << NODE_BITS & !LATER
+            };
+            ReplicaId(high | u64::from(node.0))
         }
     }
 }
 
 /// The node that has a replica of the state groups.
 pub fn node_of_state_replica(replica: ReplicaId) -> NodeId {
-    NodeId(replica.0 as u32 & ((1 << NODE_BITS) - 1))
+    let bits = if replica.0 & LATER == 0 { NODE_BITS } else { SHORT_BITS };
+    NodeId(replica.0 as u32 & ((1 << bits) - 1))
 }
 
 #[cfg(test)]
@@ -38,7 +45,7 @@ mod tests {
     fn each_directory_of_a_node_has_another_replica_that_names_the_node() {
         let directories =
             [None, Some(Uuid::from_u128(7)), Some(Uuid::from_u128(u128::MAX)), Some(Uuid::nil())];
-        for node in [1, 3, NODES_MAX as u32].map(NodeId) {
+        for node in [1, 3, 255, 256, NODE_NUMBER_MAX].map(NodeId) {
             let ids = directories.map(|directory| state_replica(node, directory));
             assert!(ids.iter().all(|id| node_of_state_replica(*id) == node), "{ids:?}");
             assert!((1..ids.len()).all(|at| !ids[..at].contains(&ids[at])), "{ids:?}");

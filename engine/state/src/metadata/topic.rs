@@ -1,6 +1,7 @@
 //! What group 0 knows of a topic, and what is left of a deleted one. Values only: nothing here changes itself.
 
 use super::factor::ReplicationFactor;
+use flumen_model::limits::REPLICAS_MAX;
 use flumen_model::topic::{TopicName, TopicSettings};
 use flumen_model::{GroupId, NodeId, PartitionNumber, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -15,6 +16,32 @@ pub struct Replica {
     pub node: NodeId,
     /// The node's shard.
     pub shard: ShardId,
+}
+
+impl Replica {
+    /// Where it is.
+    pub fn place(&self) -> Place {
+        (self.node, self.shard)
+    }
+}
+
+/// A shard of a node.
+pub type Place = (NodeId, ShardId);
+
+/// Where a partition's replicas are, whoever shall lead it first.
+pub type Places = SmallVec<[Place; REPLICAS_MAX]>;
+
+/// A partition on its way to other replicas. All stay until those that are wanted have everything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// Names this aim: the version of the metadata that set it.
+    pub ticket: u64,
+    /// So many of the partition's replicas are wanted, from the first on. The others leave.
+    pub wanted: usize,
+    /// Where it was when it last stood still.
+    pub before: Places,
+    /// Whether one replica was asked for then.
+    pub was_single: bool,
 }
 
 /// The replicas that a group was born with: so many ids in a row. They begin together and with nothing; whoever comes later
@@ -68,12 +95,18 @@ pub struct Partition {
     pub number: PartitionNumber,
     /// The group that replicates it.
     pub group: GroupId,
-    /// Its replicas, at least one, each on another node. The first shall lead when nothing speaks against it.
+    /// Its replicas, at least one; those that are wanted are on different nodes. The first shall lead when nothing speaks against it.
     pub replicas: Replicas,
     /// The replicas that it began with.
     pub born: FirstReplicas,
     /// The group's terms, Kafka's leader epochs, begin behind it: one that begins again with nothing must not fall back.
     pub leader_epoch_base: u32,
+    /// One replica was asked for, of its topic or of this partition: it does not grow with the cluster.
+    pub is_single: bool,
+    /// Where it is going.
+    pub moving: Option<Box<Move>>,
+    /// Replicas that have left it and still take room: the order to delete them.
+    pub retired: Vec<Replica>,
 }
 
 impl Partition {
@@ -82,15 +115,40 @@ impl Partition {
         self.replicas[0].shard
     }
 
-    /// The replicas that vote. Two would stop when either is lost: then the first one votes, and the other is a copy.
+    /// The replicas that it shall have.
+    pub fn wanted(&self) -> &[Replica] {
+        &self.replicas[..self.moving.as_ref().map_or(self.replicas.len(), |moving| moving.wanted)]
+    }
+
+    /// Where those are.
+    pub fn places(&self) -> Places {
+        self.wanted().iter().map(Replica::place).collect()
+    }
+
+    /// Whether a replica has come with a move that is not over: nobody counts on it yet.
+    pub fn is_newcomer(&self, replica: &Replica) -> bool {
+        self.moving.as_ref().is_some_and(|moving| !moving.before.contains(&replica.place()))
+    }
+
+    /// All replicas that take room.
+    pub fn stored(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().chain(&self.retired)
+    }
+
+    /// The replica that a shard has, if it has one.
+    pub fn at(&self, place: Place) -> Option<&Replica> {
+        self.replicas.iter().find(|replica| replica.place() == place)
+    }
+
+    /// The replicas that shall vote. Two would stop when either is lost: then the first one votes, and the other is a copy.
     pub fn voters(&self) -> &[Replica] {
-        match &self.replicas[..] {
+        match self.wanted() {
             [voter, _copy] => std::slice::from_ref(voter),
             all => all,
         }
     }
 
-    /// The replica that a node has, if it has one.
+    /// The replica that a node has, if it has one; the wanted one, while it moves between two of its shards.
     pub fn on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node == node)
     }

@@ -1,11 +1,11 @@
 //! What the other cores may see of group 0's state: an immutable picture that costs one pointer to share. It never
 //! changes under its reader; a newer one has a higher version.
 
-use super::FEATURE_CLUSTER;
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
 use super::topic::{GroupHome, Partition, Replica, Tombstone, Topic};
+use super::{FEATURE_CLUSTER, FEATURE_MOVES};
 use flumen_model::topic::TopicName;
 use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
@@ -28,6 +28,12 @@ pub(super) struct Tables {
     pub(super) features: u64,
     /// By number, which begins with 1; empty before birth.
     pub(super) nodes: Arc<Vec<Node>>,
+    /// The numbers of nodes that are gone, rising.
+    pub(super) removed: Arc<Vec<NodeId>>,
+    /// The version that said last who votes in the state groups.
+    pub(super) voters_ticket: u64,
+    /// The version that asked for a balance; 0 when none is asked for.
+    pub(super) balance_ticket: u64,
     pub(super) names: Paged<TopicName, TopicId>,
     pub(super) topics: Paged<TopicId, Arc<Topic>>,
     pub(super) groups: Paged<GroupId, GroupHome>,
@@ -42,7 +48,15 @@ impl Tables {
 
     /// The node of a number.
     pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
-        self.nodes.get((id.0 as usize).checked_sub(1)?)
+        self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
+    }
+
+    pub(super) fn has_moves(&self) -> bool {
+        self.is_cluster() && self.features & FEATURE_MOVES != 0
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.nodes.iter().filter(|node| node.stays()).count()
     }
 
     /// Puts a topic in, or in the place of its older self. Groups never leave a living topic.
@@ -107,6 +121,36 @@ impl MetadataView {
         self.tables.is_cluster()
     }
 
+    /// Whether nodes may join and leave, and replicas move.
+    pub fn has_moves(&self) -> bool {
+        self.tables.has_moves()
+    }
+
+    /// How many nodes there are that stay.
+    pub fn size(&self) -> usize {
+        self.tables.size()
+    }
+
+    /// Whether a node of this number was there and is gone for good.
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.tables.removed.contains(&node)
+    }
+
+    /// Names who shall vote in the state groups now.
+    pub fn voters_ticket(&self) -> u64 {
+        self.tables.voters_ticket
+    }
+
+    /// Names the balance that is asked for, if one is.
+    pub fn balance_ticket(&self) -> Option<u64> {
+        Some(self.tables.balance_ticket).filter(|ticket| *ticket > 0)
+    }
+
+    /// All partitions, topic by topic.
+    pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.tables.topics.iter().flat_map(|(_, topic)| &topic.partitions)
+    }
+
     /// All nodes, by number.
     pub fn nodes(&self) -> &[Node] {
         &self.tables.nodes
@@ -128,8 +172,8 @@ impl MetadataView {
     /// # Errors
     /// [`Code::InvalidReplication`](flumen_model::Code::InvalidReplication) for what the nodes cannot give.
     pub fn replication_factor(&self, asked: i16) -> Result<ReplicationFactor> {
-        let factor = ReplicationFactor::new(asked, self.nodes().len())?;
-        Ok(if self.is_cluster() { factor } else { ReplicationFactor::Cluster })
+        let factor = ReplicationFactor::new(asked, self.size())?;
+        Ok(if self.size() > 1 { factor } else { ReplicationFactor::Cluster })
     }
 
     /// The topic of a name.
@@ -157,8 +201,9 @@ impl MetadataView {
     /// Where the first replica of a group is that is there; `None` of no partition.
     pub fn first_place(&self, group: GroupId) -> Option<Option<(NodeId, ShardId)>> {
         let is_away = |node| self.node(node).is_some_and(|node| node.away);
-        let mut replicas = self.partition(group)?.1.replicas.iter();
-        Some(replicas.find(|replica| !is_away(replica.node)).map(|replica| (replica.node, replica.shard)))
+        let (_, partition) = self.partition(group)?;
+        let there = partition.replicas.iter().filter(|replica| !is_away(replica.node));
+        Some(there.min_by_key(|replica| partition.is_newcomer(replica)).map(Replica::place))
     }
 
     /// All topics in the order of their names.
@@ -181,7 +226,7 @@ impl MetadataView {
     ) -> impl Iterator<Item = (&Arc<Topic>, &Partition, &Replica)> {
         let all = self.tables.groups.iter().filter_map(|(&group, _)| self.partition(group));
         all.filter_map(move |(topic, partition)| {
-            let replica = partition.on(node).filter(|replica| replica.shard == shard)?;
+            let replica = partition.at((node, shard))?;
             Some((topic, partition, replica))
         })
     }

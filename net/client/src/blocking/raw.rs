@@ -64,8 +64,16 @@ impl RawConnection {
     /// Like [`RawConnection::connect`] in the newest version of the protocol, which has queues. The node passes nothing on then that
     /// another one leads.
     pub fn connect_following(addr: impl ToSocketAddrs, shard: Option<ShardId>) -> Result<RawConnection> {
-        let settings = Settings::default();
-        RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, &settings)
+        RawConnection::connect_following_with(addr, shard, &Settings::default())
+    }
+
+    /// Like [`RawConnection::connect_following`], with a client id and timeouts of one's own.
+    pub fn connect_following_with(
+        addr: impl ToSocketAddrs,
+        shard: Option<ShardId>,
+        settings: &Settings,
+    ) -> Result<RawConnection> {
+        RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, settings)
     }
 
     fn greet(addr: impl ToSocketAddrs, mut core: Connection, settings: &Settings) -> Result<RawConnection> {

@@ -133,12 +133,13 @@ impl<H: Host> Desk<H> {
         match &*ask.0 {
             // A node that cannot read what comes then would stop.
             Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
+            command @ (Command::Reshape(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
             command => self.shard.command(command).await.map(|_| ()),
         }
     }
 
     pub(crate) async fn metadata_version(self: Rc<Self>, _: MetadataVersion) -> Result<u64> {
-        Ok(self.shard.control_or_refuse()?.metadata.with(|metadata| metadata.view().version()))
+        self.shard.newest_version().await
     }
 
     pub(crate) async fn ask_groups(self: Rc<Self>, ask: groups::Ask) -> Result<groups::Answer> {

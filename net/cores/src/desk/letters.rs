@@ -3,7 +3,7 @@
 
 use super::Desk;
 use crate::request::{Append, CreateTopic};
-use crate::router::{Router, closing};
+use crate::router::Router;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::Reason;
 use flumen_engine::{Acks, Dead};
@@ -43,7 +43,7 @@ impl<H: Host> Desk<H> {
     }
 
     async fn write_letters(&self, dead: &Dead<H>) -> Result<()> {
-        let router = self.router.upgrade().ok_or_else(closing)?;
+        let router = self.router()?;
         let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
         let gone = || Error::new(Code::ReadFailed, "the record is not there any more");
         let batch = runs.first().and_then(|run| Batches::new(run).next()).ok_or_else(gone)?;

@@ -2,6 +2,7 @@
 
 use super::NOW;
 use crate::Ticket;
+use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
@@ -24,6 +25,7 @@ use flumen_engine::producers::{KeptBatch, ProducerState};
 use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
+use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::topic::Change;
 use flumen_model::{
@@ -109,10 +111,14 @@ tuples! { (A B) (A B C) }
 wrappers! {
     GroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
+    Elect Seize Leaderships Reassign
 }
 structs! {
     Ticket { node core number }
     Records { runs end }
+    LedThere { version partitions }
+    Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
+    Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end records_missing fence voters }
     Take { ticket groups holder records_max bytes_max wait }
     TakenRecords { group lent records }
     SettleLent { group member spoken }
@@ -179,6 +185,10 @@ structs! {
 }
 one_of! {
     bool: chance => false, true,;
+    Survey: chance => Survey::Moving, Survey::Led, Survey::All,;
+    Order: chance =>
+        Order::Look, Order::Remove(Sample::draw(chance), true), Order::Move(Sample::draw(chance), Sample::draw(chance)),
+        Order::Replicate(Sample::draw(chance), 3),;
     Acks: chance => Acks::None, Acks::Leader, Acks::Quorum,;
     Change: chance =>
         Change::Set(Sample::draw(chance)), Change::Unset, Change::Append(Sample::draw(chance)),

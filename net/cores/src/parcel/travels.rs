@@ -2,6 +2,7 @@
 //! copied into one.
 
 use super::{Opened, malformed};
+use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
@@ -21,6 +22,7 @@ use flumen_engine::producers::ProducerState;
 use flumen_engine::shares::Lent;
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
+use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::{Error, GroupId, Offset, ProducerId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
@@ -72,7 +74,9 @@ archived! {
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
+    Survey, Elect, Seize, Leaderships, Order, Reassign,
     // Answers.
+    Vec<Holding>, LedThere, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStanding>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,

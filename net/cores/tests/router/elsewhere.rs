@@ -44,7 +44,13 @@ impl Elsewhere {
 }
 
 fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
-    node.router.hear(0, Message::Led(vec![Leadership { group: GroupId::METADATA, leader, epoch: 9 }]));
+    node.router.hear(
+        0,
+        Message::Led(
+            flumen_cores::Witness::Shard(ShardId(0)),
+            vec![Leadership { group: GroupId::METADATA, leader, epoch: 9 }],
+        ),
+    );
 }
 
 fn topic() -> CreateTopic {

@@ -29,7 +29,13 @@ pub(crate) struct ConfigArgs {
     /// The nodes that form the cluster, such as 1=node1:9300,2=node2:9300,3=node3:9300 [key: form].
     #[arg(long, value_name = "N=ADDR,...")]
     pub(crate) form: Option<String>,
-    /// Which of them this node is, where its address does not say it [key: node].
+    /// Join the running cluster that has a node with this --peer; several with commas between [key: join].
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) join: Option<String>,
+    /// What this node fails together with: replicas go to different racks [key: rack].
+    #[arg(long, value_name = "NAME")]
+    pub(crate) rack: Option<String>,
+    /// This node's number, where --form does not say it or the next free one will not do [key: node].
     // The verbs have a --server whose name inside is this one's.
     #[arg(id = "node_number", long = "node", value_name = "N")]
     pub(crate) node: Option<String>,
@@ -95,6 +101,8 @@ impl ConfigArgs {
         add("http", self.http.as_deref());
         add("peer", self.peer.as_deref());
         add("form", self.form.as_deref());
+        add("join", self.join.as_deref());
+        add("rack", self.rack.as_deref());
         add("node", self.node.as_deref());
         add("peer_secret_file", self.peer_secret_file.as_deref());
         add("auto_create_topics", self.auto_create_topics.as_deref());
@@ -122,6 +130,7 @@ Examples:
   flumen start --data ./data --http 127.0.0.1:9645
   flumen start --data ./data --peer 10.0.0.1:9300 --form 1=10.0.0.1:9300,2=10.0.0.2:9300,3=10.0.0.3:9300 \
       --peer-secret-file /etc/flumen/secret --native 10.0.0.1:9644 --kafka 10.0.0.1:9092 --insecure
+  flumen start --data ./two --peer 127.0.0.1:9301 --join 127.0.0.1:9300 --native 127.0.0.1:9654 --kafka off
   flumen start --data ./data --cores 0-1 --set limits.connections_max=100")]
 pub(crate) struct StartArgs {
     /// The configuration.

@@ -22,10 +22,11 @@ Examples:
         /// The topic.
         name: String,
     },
-    /// Change a topic's settings.
+    /// Change a topic's settings, its number of partitions or of replicas.
     #[command(after_help = "\
 Examples:
   flumen topic alter orders --set retention.ms=86400000
+  flumen topic alter orders --partitions 16 --replicas 3
   flumen topic alter orders --unset retention.ms")]
     Alter(AlterTopic),
     /// Delete a partition's records before an offset, for good.
@@ -117,6 +118,21 @@ pub(crate) struct AlterTopic {
     /// A setting that goes back to its default. May be given again.
     #[arg(long, value_name = "KEY", group = "change")]
     pub(crate) unset: Vec<String>,
+    /// How many partitions it shall have in all; never fewer. Keys go to other partitions from then on.
+    #[arg(short, long, value_name = "N", group = "change")]
+    pub(crate) partitions: Option<u32>,
+    /// How many replicas each shall have: 1, 3, or -1 to follow the cluster.
+    #[arg(
+        short,
+        long,
+        alias = "replication-factor",
+        value_name = "N",
+        group = "change",
+        allow_negative_numbers = true
+    )]
+    pub(crate) replicas: Option<i16>,
+    #[command(flatten)]
+    pub(crate) wait: super::cluster::Wait,
 }
 
 impl AlterTopic {

@@ -3,7 +3,8 @@
 use super::Config;
 use super::units::{AddressOrOff, Kind, quoted, wrong};
 use flumen_model::NodeId;
-use flumen_node::Advertised;
+use flumen_model::limits::{NAME_BYTES_MAX, REPLICAS_MAX};
+use flumen_node::{Address, Advertised};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -48,6 +49,45 @@ impl Kind<Members> for Form {
     }
 }
 
+/// Nodes to join.
+pub(super) struct Join;
+
+impl Kind<Vec<Address>> for Join {
+    const NAME: &'static str = "list of HOST:PORT, or \"off\"";
+
+    fn parse(text: &str) -> Result<Vec<Address>, String> {
+        let parts = text.split(',').filter(|_| text.trim() != "off");
+        let all: Option<_> =
+            parts.map(|part| target(part).map(|(host, port)| Address { host, port })).collect();
+        all.ok_or_else(|| {
+            wrong(text, "the peer addresses of running nodes, such as node1:9300,node2:9300, or off")
+        })
+    }
+
+    fn literal(value: &Vec<Address>) -> String {
+        let all: Vec<String> = value.iter().map(Address::to_string).collect();
+        quoted(if all.is_empty() { "off".to_owned() } else { all.join(",") }.as_str())
+    }
+}
+
+/// The name of a rack.
+pub(super) struct Rack;
+
+impl Kind<String> for Rack {
+    const NAME: &'static str = "name";
+
+    fn parse(text: &str) -> Result<String, String> {
+        match text.len() <= NAME_BYTES_MAX && !text.contains(char::is_control) {
+            true => Ok(text.trim().to_owned()),
+            false => Err(wrong(text, "a short name, such as eu-west-1a")),
+        }
+    }
+
+    fn literal(value: &String) -> String {
+        quoted(value)
+    }
+}
+
 /// A host and a port. This machine's own name means its own address, as it does for listeners.
 fn target(text: &str) -> Option<(String, u16)> {
     let Ok(Some(Advertised { host, port: Some(port) })) = super::units::AdvertisedOrAuto::parse(text) else {
@@ -83,22 +123,30 @@ impl Config {
             ip.is_ok_and(|ip| self.peer == Some(SocketAddr::new(ip, *port)))
         };
         let found = || self.form.iter().find(|(_, at)| is_here(at)).map(|(number, _)| *number);
-        self.node.or_else(found).filter(|number| self.form.contains_key(number)).map(NodeId)
+        self.node
+            .or_else(found)
+            .filter(|number| self.form.is_empty() || self.form.contains_key(number))
+            .map(NodeId)
     }
 
     /// What the settings of a cluster have to be together: whether each holds, and what to say if not.
-    pub(super) fn cluster_rules(&self) -> [(bool, String); 5] {
-        let is_cluster = !self.form.is_empty();
+    pub(super) fn cluster_rules(&self) -> [(bool, String); 9] {
+        let (is_cluster, forms) = (self.peer.is_some(), !self.form.is_empty());
         let peer = AddressOrOff::literal(&self.peer);
         [
             (
-                is_cluster == self.peer.is_some(),
-                "peer and form belong together: where this node listens for the others (--peer), and who they all are \
-                 (--form 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT)"
-                    .to_owned(),
-            ),
+is_cluster || (!forms && self.join.is_empty()),
+"form and join need peer: where this node listens for the others (--peer HOST:PORT)".to_owned(),
+),
+(!forms || self.join.is_empty(), "form begins a cluster and join enters one that runs: give one of them".to_owned()),
+(
+self.peer.is_none_or(|peer| forms || (peer.port() > 0 && (self.peer_advertised.is_some() || !peer.ip().is_unspecified()))),
+format!("the others cannot be told peer = {peer}: give it a port, and one address or peer_advertised"),
+),
+([1, REPLICAS_MAX].contains(&self.limits.default_replicas), "default_replicas is 1 or 3: two voters would stop when either is lost".to_owned()),
+(self.limits.fill_bytes_per_second >= 1024, "limits.fill_bytes_per_second must be at least 1 KiB".to_owned()),
             (
-                !is_cluster || self.number().is_some(),
+                !forms || self.number().is_some(),
                 format!("form does not name {peer}, where this node listens: say which one it is with node (--node 1)"),
             ),
             (

@@ -2,7 +2,7 @@
 //! reader, the flags, `flumen config`, the sample file and the documentation all come from it. Defaults are those
 //! of [`Config::default`].
 
-use super::cluster::{Form, NodeNumber};
+use super::cluster::{Form, Join, NodeNumber, Rack};
 use super::units::{
     self, Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory,
     Duration, Filter, Kind, Micros, OneOf, PathOrAuto, Shards, Size, Switch,
@@ -141,8 +141,20 @@ fn node() -> Vec<Key> {
             "The three nodes that form a cluster, each with its number and the address of its peer key, such as \
              \"1=node1:9300,2=node2:9300,3=node3:9300\": the same on all of them, and at every start. Their data \
              directories belong to the cluster from then on."),
+        key!("" "join", Join, join,
+            "The peer addresses of some nodes of a running cluster, which an empty data directory becomes a node of. With \
+             neither form nor join, a node with a peer address begins a cluster, with all that it has, for others to join."),
         key!("" "node", NodeNumber, node,
-            "Which of them this node is; auto is the one whose address is that of peer."),
+            "This node's number; auto is the one that form has for the address of peer, or else the next free one."),
+        key!("" "rack", Rack, rack,
+            "What this node fails together with, such as a rack or a zone: a partition's replicas go to different ones."),
+        key!("" "default_replicas", Count, limits.default_replicas,
+            "Replicas of a topic whose creator does not say how many. 3 is one on each node up to three, and grows with the \
+             cluster; 1 stays 1. Give this and the next two keys the same value on all nodes."),
+        key!("" "replace_after_ms", Duration, limits.replace_after_ms,
+            "The replicas of a node that has been away for so long are made anew on others, where there are any; 0 never."),
+        key!("" "auto_balance", Switch, limits.auto_balance,
+            "Whether a node that joins, or comes back emptied, takes its share without `flumen cluster balance`."),
         key!("" "peer_secret_file", PathOrAuto, peer_secret_file,
             "A file with the secret that all nodes of a cluster share, of 16 bytes or more; auto is none, and then peers are \
              listened to on loopback addresses alone."),
@@ -239,6 +251,10 @@ fn limits() -> Vec<Key> {
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
              commit when it never had members; Kafka's offsets.retention.minutes."),
+        key!("limits" "fill_bytes_per_second", Size, limits.fill_bytes_per_second,
+            "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
+        key!("limits" "moving_bytes_max", Size, limits.moving_bytes_max,
+            "The cluster begins no further move by itself while those under way have so much to copy."),
         key!("limits" "scrub_every_ms", Duration, limits.scrub_every_ms,
             "So often a node of a cluster reads all that it has stored, at 4 MiB/s a shard, and fetches what has rotted from \
              the others; 0 never."),

@@ -34,6 +34,18 @@ pub(crate) fn now() -> UnixMillis {
     UnixMillis(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
+/// Asks one node for what only the newest protocol has.
+pub(crate) fn newest<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
+    let mut connection = RawConnection::connect_following_with(server, Some(ShardId(0)), settings)?;
+    if connection.hello().version < R::KIND.since() {
+        return Err(Error::new(
+            Code::Unsupported,
+            format!("the node at {server} runs a release that cannot do this: upgrade it first"),
+        ));
+    }
+    connection.call(request)
+}
+
 /// Questions to one node.
 pub(crate) struct Ask {
     /// The one that has answered.

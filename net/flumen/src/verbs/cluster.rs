@@ -25,12 +25,24 @@ struct Cluster {
     stop_with: BTreeMap<String, u64>,
     /// Topics that asked for one replica: they stop with its node.
     topics_with_one_replica: Vec<String>,
+    /// By node: partitions whose acked records only its disk is sure to have.
+    lost_with: BTreeMap<String, u64>,
+    /// Partitions that are on their way to other replicas.
+    moving: u64,
+    /// What this release can do and the cluster has not turned on.
+    unfinalized: Vec<String>,
 }
 
 #[derive(Serialize, Default)]
 struct Node {
     node: u64,
     away: bool,
+    /// Active, draining, leaving or lost.
+    state: String,
+    /// On the metadata and the offsets of groups.
+    votes: bool,
+    rack: String,
+    replicas: u64,
     native: Option<String>,
     kafka: Vec<String>,
     /// Groups that it leads; unknown while it does not answer.
@@ -44,19 +56,28 @@ pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
     let mut ask = Ask::connect(servers)?;
     let first = of_shard(&mut ask, ShardId(0))?;
     let Some(whole) = first.pointer("/cluster/whole") else {
-        let message =
-            "this node is alone: `flumen status` shows what it does; --form begins a cluster of three";
+        let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and others with --join";
         return Err(Error::new(Code::InvalidRequest, message));
     };
     let mut cluster = Cluster::of(whole);
     for at in 0..cluster.nodes.len() {
-        let address = cluster.nodes[at].native.as_ref().and_then(|native| native.parse().ok());
+        let address = cluster.nodes[at]
+            .native
+            .as_ref()
+            .filter(|_| !cluster.nodes[at].away)
+            .and_then(|native| native.parse().ok());
         let Some(shards) = address.and_then(|address| shards_of(&address).ok()) else { continue };
         cluster.nodes[at].leads = Some(shards.iter().map(|shard| number(shard, "/cluster/leads")).sum());
         shards.iter().for_each(|shard| cluster.note_behind(shard));
     }
     form.answer(&cluster, Cluster::text);
     Ok(())
+}
+
+/// Where the nodes of the cluster listen.
+pub(super) fn addresses(ask: &mut Ask) -> Result<Vec<String>> {
+    let cluster = Cluster::of(&of_shard(ask, ShardId(0))?["cluster"]["whole"]);
+    Ok(cluster.nodes.into_iter().filter(|node| !node.away).filter_map(|node| node.native).collect())
 }
 
 /// What each shard of a node says of itself.
@@ -75,12 +96,23 @@ fn words(value: &Value) -> Vec<String> {
 
 impl Cluster {
     fn of(whole: &Value) -> Cluster {
-        let stop_with = whole["stop_with"].as_object().into_iter().flatten();
+        let by_node = |key: &str| {
+            whole[key]
+                .as_object()
+                .into_iter()
+                .flatten()
+                .map(|(node, count)| (node.clone(), number(count, "")))
+                .collect()
+        };
         let nodes = whole["nodes"].as_array().into_iter().flatten().map(|node| Node {
             node: number(node, "/node"),
             away: node["away"].as_bool().unwrap_or(false),
             native: node["native"].as_str().map(str::to_owned),
             kafka: words(&node["kafka"]),
+            state: node["state"].as_str().unwrap_or("active").to_owned(),
+            votes: whole["voters"].as_array().is_none_or(|voters| voters.contains(&node["node"])),
+            rack: node["rack"].as_str().unwrap_or_default().to_owned(),
+            replicas: number(node, "/replicas"),
             ..Node::default()
         });
         Cluster {
@@ -90,7 +122,10 @@ impl Cluster {
             nodes: nodes.collect(),
             partitions: number(whole, "/partitions"),
             stopped: number(whole, "/stopped"),
-            stop_with: stop_with.map(|(node, count)| (node.clone(), count.as_u64().unwrap_or(0))).collect(),
+            stop_with: by_node("stop_with"),
+            lost_with: by_node("lost_with"),
+            moving: number(whole, "/moving"),
+            unfinalized: words(&whole["unfinalized"]),
             topics_with_one_replica: words(&whole["topics_with_one_replica"]),
         }
     }
@@ -115,6 +150,9 @@ impl Cluster {
             ("LEADS", Side::Right),
             ("BEHIND", Side::Right),
             ("ENTRIES", Side::Right),
+            ("REPLICAS", Side::Right),
+            ("VOTES", Side::Left),
+            ("RACK", Side::Left),
         ]);
         let is = |node: &Node| match (node.away, node.leads) {
             (true, _) => "away",
@@ -125,12 +163,19 @@ impl Cluster {
         for node in &self.nodes {
             table.row([
                 node.node.to_string(),
-                is(node).to_owned(),
+                if node.state == "active" {
+                    is(node).to_owned()
+                } else {
+                    format!("{},{}", is(node), node.state)
+                },
                 node.native.clone().unwrap_or("-".to_owned()),
                 node.kafka.join(","),
                 node.leads.map_or("-".to_owned(), units::count),
                 units::count(node.behind),
                 units::count(node.entries_behind_max),
+                units::count(node.replicas),
+                if node.votes { "yes" } else { "no" }.to_owned(),
+                node.rack.clone(),
             ]);
         }
         format!(
@@ -144,27 +189,50 @@ impl Cluster {
     /// What stands still, and what one more dead node would mean.
     fn prospects(&self) -> String {
         // One that was just lost is not away yet, but does not answer.
-        let there = self.nodes.iter().filter(|node| !node.away && node.leads.is_some()).count();
-        let majority = self.nodes.len() / 2 + 1;
-        if self.controller.is_none() || there < majority {
-            return "most nodes do not answer: nothing can be written; start the others\n".to_owned();
-        }
-        if there == majority {
-            return "no other node may die: nothing could be written then; start the one that is away\n"
-                .to_owned();
+        let voters = || self.nodes.iter().filter(|node| node.votes);
+        let there: Vec<_> = voters()
+            .filter(|node| !node.away && node.leads.is_some())
+            .map(|node| node.node.to_string())
+            .collect();
+        let majority = voters().count() / 2 + 1;
+        if self.controller.is_none() || there.len() < majority {
+            return "most nodes that vote do not answer: nothing can be written; start the others, or see `flumen cluster recover`\n".to_owned();
         }
         let mut lines = Vec::new();
+        if there.len() == majority {
+            lines.push(match &there[..] {
+[only] => format!("node {only} alone votes, and everything stops without it: from three nodes on any one may die"),
+_ if voters().count() == self.nodes.len() => "no other node may die: nothing could be written then; start the one that is away".to_owned(),
+_ => format!("neither node {} may die: groups and changes would stop; start the one that is away", there.join(" nor ")),
+});
+        }
         if self.stopped > 0 {
             let stopped = units::counted(self.stopped, "partition");
             lines.push(format!("{stopped} cannot be written to: start the nodes that are away"));
         }
         let mut stop = self.stop_with.iter().filter(|(_, count)| **count > 0).peekable();
-        if stop.peek().is_none() {
+        let is_in_doubt = self.nodes.iter().any(|node| !node.away && node.leads.is_none());
+        if stop.peek().is_none() && there.len() > majority && !is_in_doubt {
             lines.push("any one node more may die: nothing would stop".to_owned());
         }
         lines.extend(stop.map(|(node, count)| {
             format!("if node {node} died now, {} would stop", units::counted(*count, "partition"))
         }));
+        lines.extend(self.lost_with.iter().map(|(node, count)| {
+            format!(
+                "if node {node} lost its disk now, acked records of {} could be lost",
+                units::counted(*count, "partition")
+            )
+        }));
+        if self.moving > 0 {
+            lines.push(format!("on the way to other replicas: {}", units::counted(self.moving, "partition")));
+        }
+        if !self.unfinalized.is_empty() {
+            lines.push(format!(
+                "off until they are needed, or `flumen cluster finalize`: {}",
+                self.unfinalized.join(", ")
+            ));
+        }
         if !self.topics_with_one_replica.is_empty() {
             let topics = self.topics_with_one_replica.join(", ");
             lines.push(format!("topics with one replica, as they were asked for: {topics}"));

@@ -1,16 +1,18 @@
 //! `flumen topic …`: making, showing, changing, trimming and deleting topics.
 
-use super::ask::Ask;
+use super::ask::{self, Ask};
+use super::orders;
 use crate::cli::topic::{AlterTopic, CreateTopic, TopicCommand, TrimTopic};
 use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
 use flumen_client::Servers;
-use flumen_model::Result;
+use flumen_model::cluster::Order;
 use flumen_model::limits::Limits;
 use flumen_model::topic::{Effective, TopicSettings};
+use flumen_model::{Code, NodeId, Result, ShardId};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GroupDescription, GroupState,
-    PartitionMetadata, TopicMetadata, TrimRequest,
+    GrowTopicRequest, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata, TrimRequest,
 };
 use serde::Serialize;
 
@@ -60,6 +62,44 @@ struct Partition {
     bytes: u64,
     state: &'static str,
     damaged_from: Option<u64>,
+    #[serde(flatten)]
+    placed: Option<Placed>,
+}
+
+/// Where a partition of a cluster is: nodes, each with its shard.
+#[derive(Serialize)]
+struct Placed {
+    leader: Option<u32>,
+    replicas: Vec<(u32, u16)>,
+    moving_from: Vec<(u32, u16)>,
+}
+
+impl Placed {
+    fn of(told: &PartitionReplicas) -> Placed {
+        let numbers =
+            |places: &[(NodeId, ShardId)]| places.iter().map(|(node, shard)| (node.0, shard.0)).collect();
+        Placed {
+            leader: told.leader.map(|node| node.0),
+            replicas: numbers(&told.wanted),
+            moving_from: numbers(&told.before),
+        }
+    }
+
+    fn text(&self) -> String {
+        let list = |places: &[(u32, u16)]| {
+            places.iter().map(|(node, shard)| format!("{node}:{shard}")).collect::<Vec<_>>().join(",")
+        };
+        let from = if self.moving_from.is_empty() {
+            String::new()
+        } else {
+            format!(", moving from {}", list(&self.moving_from))
+        };
+        format!(
+            ", led by {} on {}{from}",
+            self.leader.map_or("nobody".to_owned(), |node| node.to_string()),
+            list(&self.replicas)
+        )
+    }
 }
 
 #[derive(Serialize)]
@@ -113,6 +153,18 @@ fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
 
 fn alter(ask: &mut Ask, args: &AlterTopic, form: Form) -> Result<()> {
     ask.node(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
+    if let Some(partitions) = args.partitions
+        && ask.topic(&args.name)?.partitions.len() != partitions as usize
+    {
+        ask::newest(
+            ask.server(),
+            &GrowTopicRequest { name: args.name.clone(), partitions },
+            &ask::settings(),
+        )?;
+    }
+    if let Some(replicas) = args.replicas {
+        orders::give(ask, &Order::Replicate(args.name.clone(), replicas), args.wait)?;
+    }
     form.answer(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
     Ok(())
 }
@@ -172,11 +224,15 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
 fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
     let topic = ask.topic(name)?;
     let states = ask.describe(&topic.partitions)?;
-    let partitions = topic
-        .partitions
-        .iter()
-        .enumerate()
-        .map(|(number, partition)| Partition::of(number as u32, partition, states.get(&partition.group)));
+    let placed =
+        match ask::newest(ask.server(), &ReplicasRequest { topic: topic.name.clone() }, &ask::settings()) {
+            Err(error) if error.code == Code::Unsupported => Vec::new(),
+            told => told?.partitions,
+        };
+    let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| Partition {
+        placed: placed.get(number).map(Placed::of),
+        ..Partition::of(number as u32, partition, states.get(&partition.group))
+    });
     let described = Described {
         name: topic.name.clone(),
         id: topic.id.to_string(),
@@ -241,6 +297,7 @@ impl Partition {
             bytes: state.map_or(0, |state| state.bytes),
             state: state.map_or("unavailable", self::state),
             damaged_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),
+            placed: None,
         }
     }
 }
@@ -283,7 +340,10 @@ impl Described {
                 units::bytes(partition.bytes),
                 match partition.damaged_from {
                     Some(offset) => format!("damaged from offset {offset}"),
-                    None => partition.state.to_owned(),
+                    None => {
+                        partition.state.to_owned()
+                            + &partition.placed.as_ref().map(Placed::text).unwrap_or_default()
+                    }
                 },
             ]);
         }

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 
+from node import Cluster, Node, free_addresses, soon
 from programs import own_file
 
 TOOLS = "org.apache.kafka.tools"
@@ -117,6 +118,35 @@ def the_performance_tests_run(client, node):
     assert "100000" in read, read
 
 
+def partitions_are_reassigned_to_a_new_broker_and_leaders_elected(client, node):
+    cluster = Cluster("auto_balance=false")
+    try:
+        cluster.flumen("topic", "create", "lines", "--partitions", "4")
+        lines = [f"line {number}" for number in range(100)]
+        cluster.flumen("produce", "lines", given="".join(f"{line}\n" for line in lines))
+        kafka, peer = free_addresses(2)
+        cluster.nodes.append(Node(kafka, f"peer={peer}", f"join={cluster.peers[0]}"))
+        assert soon(lambda: "away" not in cluster.flumen("cluster", "status"))
+        reassign, file = f"{TOOLS}.reassign.ReassignPartitionsCommand", own_file(node, "/moves.json")
+        file.write_text(json.dumps({"version": 1, "topics": [{"topic": "lines"}]}))
+        plan = tool(cluster, reassign, "--generate", "--topics-to-move-json-file", str(file), "--broker-list", "2,3,4")
+        file.write_text(plan.splitlines()[-1])
+        planned = [reassign, "--reassignment-json-file", str(file)]
+        assert "Successfully started" in tool(cluster, *planned, "--execute", "--throttle", "10000000")
+        assert soon(lambda: "No partition reassignments" in tool(cluster, reassign, "--list"))
+        verified = tool(cluster, *planned, "--verify")
+        assert verified.count("is completed") == 4 and "Clearing broker-level throttles" in verified, verified
+        tool(cluster, f"{TOOLS}.LeaderElectionCommand", "--election-type", "preferred", "--all-topic-partitions")
+        described = topics(cluster, "--describe", "--topic", "lines")
+        for one in json.loads(file.read_text())["partitions"]:
+            replicas = ",".join(map(str, one["replicas"]))
+            assert f"Partition: {one['partition']}\tLeader: {replicas[0]}\tReplicas: {replicas}" in described, described
+        in_a_rack = ["--command-property", "client.rack=east", "--from-beginning", "--max-messages", "100"]
+        assert sorted(consumed(cluster, *in_a_rack)) == sorted(lines)
+    finally:
+        cluster.stop()
+
+
 SCENARIOS = [
     a_topic_is_made_described_widened_and_deleted,
     a_configuration_is_altered_and_shown,
@@ -125,4 +155,5 @@ SCENARIOS = [
     records_are_deleted_up_to_an_offset,
     the_log_directory_is_described,
     the_performance_tests_run,
+    partitions_are_reassigned_to_a_new_broker_and_leaders_elected,
 ]

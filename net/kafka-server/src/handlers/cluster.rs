@@ -91,6 +91,7 @@ impl<H: Host> Connection<H> {
         let brokers = known.all().iter().map(|broker| {
             DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(broker.id))
+                .with_rack(known.rack(broker))
                 .with_host(text(broker.host.as_str()))
                 .with_port(i32::from(broker.port))
         });

@@ -2,6 +2,7 @@
 
 mod broker;
 mod group;
+mod throttles;
 
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
@@ -37,6 +38,8 @@ const SUBTRACT: i8 = 3;
 
 /// `ConfigSource` of a group's own value.
 const OF_GROUP: i8 = 8;
+/// Of a broker's that was set while it ran.
+const OF_BROKER: i8 = 2;
 
 /// `ConfigSource`: a topic's own value, the node's configuration, or the default.
 pub(super) fn source_of(source: Source) -> i8 {
@@ -87,8 +90,11 @@ impl Shown {
     }
 
     fn result(self, kind: i8, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
-        let source_of =
-            |source| if (kind, source) == (GROUP, Source::Topic) { OF_GROUP } else { source_of(source) };
+        let source_of = |source| match (kind, source) {
+            (GROUP, Source::Topic) => OF_GROUP,
+            (BROKER, Source::Topic) => OF_BROKER,
+            _ => source_of(source),
+        };
         let (_, source, value) = self.values.first().expect("a setting has a value");
         let shown = DescribeConfigsResourceResult::default()
             .with_name(text(self.name))
@@ -149,9 +155,16 @@ impl<H: Host> Connection<H> {
                 Ok(self.settings_of(&topic).into_iter().map(Shown::of_topic).collect())
             }
             BROKER => {
-                let nodes = self.view().nodes().len();
+                let view = self.view();
                 let (defaults, limits) = (self.shard().topic_defaults(), self.shard().limits());
-                broker::settings(name, &self.setup, nodes, defaults, limits)
+                let mut settings = broker::settings(name, &self.setup, view.size(), defaults, limits)?;
+                settings.extend(
+                    view.node(self.setup.node)
+                        .filter(|_| !name.is_empty())
+                        .into_iter()
+                        .flat_map(throttles::settings),
+                );
+                Ok(settings)
             }
             GROUP => Ok(group::settings(&self.stored_share_group(name).await?)),
             other => Err(unsupported(other)),
@@ -235,12 +248,10 @@ impl<H: Host> Connection<H> {
 
     /// Changes a topic's settings, all or none.
     async fn alter(&self, asked: Alteration) -> Result<()> {
-        let Alteration { kind, name, changes, replace, rehearse } = asked;
-        if kind == BROKER {
-            let message =
-                "a broker's settings are read-only: change the node's configuration, and start it again";
-            return Err(Error::new(Code::InvalidRequest, message));
+        if asked.kind == BROKER {
+            return self.alter_broker(asked).await;
         }
+        let Alteration { kind, name, changes, replace, rehearse } = asked;
         if kind == GROUP {
             return self.alter_group(&name, changes, replace, rehearse).await;
         }

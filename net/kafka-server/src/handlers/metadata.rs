@@ -73,6 +73,7 @@ impl<H: Host> Connection<H> {
         let brokers = known.all().iter().map(|broker| {
             MetadataResponseBroker::default()
                 .with_node_id(BrokerId(broker.id))
+                .with_rack(known.rack(broker).filter(|_| version > 0))
                 .with_host(text(broker.host.as_str()))
                 .with_port(i32::from(broker.port))
         });

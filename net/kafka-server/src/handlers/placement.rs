@@ -53,7 +53,7 @@ pub(super) fn size_of(
     }
     let replicas = asked.assignments[0].broker_ids.len();
     let factor = i16::try_from(replicas).ok().and_then(|asked| view.replication_factor(asked).ok());
-    let is_given = factor.is_some_and(|factor| factor.replicas(view.nodes().len()) == replicas);
+    let is_given = factor.is_some_and(|factor| factor.replicas(view.size()) == replicas);
     if !(is_given && asked.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view))) {
         return Err(misplaced(setup));
     }
@@ -71,7 +71,7 @@ pub(super) fn refuse_growth(
     if usize::try_from(asked.count).ok() != Some(topic.partitions.len() + assignments.len()) {
         return Some(MISCOUNTED);
     }
-    let replicas = topic.partitions[0].replicas.len();
+    let replicas = topic.partitions[0].wanted().len();
     let is_taken = assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
     (!is_taken).then(|| misplaced(setup))
 }

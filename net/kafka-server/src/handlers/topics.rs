@@ -106,7 +106,8 @@ impl<H: Host> Connection<H> {
         if !rehearse {
             self.hear_of(asked.name.as_str(), 1).await;
         }
-        Ok((partitions, factor.replicas(view.nodes().len()) as i16))
+        let most = if replicas == -1 { self.shard().limits().default_replicas } else { usize::MAX };
+        Ok((partitions, factor.replicas(view.size()).min(most) as i16))
     }
 
     pub(super) async fn delete_topics(

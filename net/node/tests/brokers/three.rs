@@ -106,7 +106,9 @@ impl Three {
             .map(|(id, node)| (NodeId(id), Address { host: node.machine.ip().to_string(), port: PEERS }));
         let node = self.node(id);
         let cluster = ClusterConfig {
-            node: NodeId(id as u32),
+            node: Some(NodeId(id as u32)),
+            join: Vec::new(),
+            rack: String::new(),
             listen: node.machine.address(PEERS),
             members: members.collect(),
             peer_advertised: None,

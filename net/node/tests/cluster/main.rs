@@ -8,7 +8,11 @@ mod common;
 mod client;
 mod disks;
 mod features;
+mod growth;
 mod nodes;
+mod orders;
+mod reassign;
+mod recover;
 
 use client::{commit, committed, create, describe, heartbeat, join, produce, sync};
 use flumen_io::Host;

@@ -1,4 +1,4 @@
-//! Three simulated machines with a node on each, which a script starts, kills and cuts off, and what it asks of them.
+//! Simulated machines, three with a node on each and more for nodes that join, which a script starts, kills and cuts off, and what it asks of them.
 
 use crate::client::Client;
 use crate::common::config;
@@ -21,7 +21,8 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-const NATIVE: u16 = 9644;
+pub const MACHINES: usize = 6;
+pub const NATIVE: u16 = 9644;
 pub const PEERS: u16 = 9645;
 const KAFKA: u16 = 9092;
 /// What all three know.
@@ -86,9 +87,15 @@ pub struct Nodes {
 
 fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
     let at = |machine: &ClusterMachine| Address { host: machine.ip().to_string(), port: PEERS };
-    let members = machines.iter().enumerate().map(|(number, one)| (NodeId(number as u32 + 1), at(one)));
+    let members = machines
+        .iter()
+        .take(if node < 3 { 3 } else { 0 })
+        .enumerate()
+        .map(|(number, one)| (NodeId(number as u32 + 1), at(one)));
     let cluster = ClusterConfig {
-        node: NodeId(node as u32 + 1),
+        node: (node < 3).then_some(NodeId(node as u32 + 1)),
+        join: machines[..node].iter().filter(|_| node >= 3).map(at).collect(),
+        rack: String::new(),
         listen: machines[node].address(PEERS),
         members: members.collect::<BTreeMap<_, _>>(),
         peer_advertised: None,
@@ -112,8 +119,8 @@ impl Nodes {
     /// Forms a cluster of three empty directories.
     pub async fn form(host: MemHost, cluster: MemCluster) -> Rc<Nodes> {
         let machine = |number: u8| cluster.machine(&format!("node-{number}"), [10, 0, 0, number].into());
-        let machines = (1..=3).map(machine).collect();
-        let lives = RefCell::new(vec![None, None, None]);
+        let machines = (1..=MACHINES as u8).map(machine).collect();
+        let lives = RefCell::new((0..MACHINES).map(|_| None).collect());
         let nodes = Rc::new(Nodes {
             host,
             cluster,
@@ -133,8 +140,26 @@ impl Nodes {
 
     /// Starts a node that does not run.
     pub fn start(&self, node: usize) {
+        self.start_with(node, |_| {});
+    }
+
+    /// Why a node has given up, which it must do soon.
+    pub async fn last_word(&self, node: usize) -> String {
+        let seen = self.lives.borrow()[node].as_ref().expect("it runs").seen.clone();
+        assert!(
+            self.cluster.until(Duration::from_secs(30), || seen.failed.get().is_some()).await,
+            "node {} goes on",
+            node + 1
+        );
+        self.kill(node);
+        seen.failed.get().unwrap().message.clone()
+    }
+
+    /// Starts a node with other settings.
+    pub fn start_with(&self, node: usize, change: impl FnOnce(&mut NodeConfig)) {
         let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
-        let config = config_of(&self.machines, node);
+        let mut config = config_of(&self.machines, node);
+        change(&mut config);
         let process =
             self.machines[node].start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
         self.lives.borrow_mut()[node] = Some(Life { process, seen, handle });
@@ -156,7 +181,7 @@ impl Nodes {
 
     /// Cuts a node off from the others; clients still reach it.
     pub fn cut_off(&self, node: usize) {
-        for other in (0..3).filter(|other| *other != node) {
+        for other in (0..MACHINES).filter(|other| *other != node) {
             self.cluster.set_links(&self.machines[node], &self.machines[other], Link::CUT);
         }
     }
@@ -174,7 +199,7 @@ impl Nodes {
     }
 
     pub async fn wait_ready(&self) {
-        let are_ready = || (0..3).all(|node| !self.runs(node) || self.is_ready(node));
+        let are_ready = || (0..MACHINES).all(|node| !self.runs(node) || self.is_ready(node));
         assert!(
             self.cluster.until(Duration::from_secs(30), are_ready).await,
             "a node does not begin to serve"
@@ -210,7 +235,7 @@ impl Nodes {
     ) -> T {
         let until = self.host.now().plus(self.within.get());
         loop {
-            for node in (0..3).filter(|node| self.runs(*node) && self.avoided.get() != Some(*node)) {
+            for node in (0..MACHINES).filter(|node| self.runs(*node) && self.avoided.get() != Some(*node)) {
                 if let Some(good) = self.ask_one(node, api, version, request).await.and_then(&mut good) {
                     return good;
                 }
@@ -242,7 +267,7 @@ impl Nodes {
     /// The node that leads the metadata, and the one that coordinates the groups when there are any.
     pub async fn leaders(&self) -> (Option<usize>, Option<usize>) {
         let (mut controller, mut coordinator) = (None, None);
-        for node in (0..3).filter(|node| self.runs(*node)) {
+        for node in (0..MACHINES).filter(|node| self.runs(*node)) {
             let report = self.report(node).await;
             let standing = report.shards[0].standing.as_ref();
             controller = controller.or(standing.filter(|one| one.controls == Some(true)).map(|_| node));

@@ -42,8 +42,11 @@ pub struct Raw {
 impl Raw {
     /// Connected, nothing said.
     pub async fn connect(host: &MemHost) -> Raw {
-        let stream = host.connect(NATIVE.parse().unwrap()).await.unwrap();
-        Raw { host: host.clone(), stream, received: RefCell::default() }
+        Raw::connect_to(host, NATIVE.parse().unwrap()).await.unwrap()
+    }
+
+    pub async fn connect_to(host: &MemHost, address: std::net::SocketAddr) -> io::Result<Raw> {
+        Ok(Raw { host: host.clone(), stream: host.connect(address).await?, received: RefCell::default() })
     }
 
     /// Connected and past the handshake.

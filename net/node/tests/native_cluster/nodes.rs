@@ -68,7 +68,9 @@ impl Nodes {
         let at = |machine: &ClusterMachine| Address { host: machine.ip().to_string(), port: PEERS };
         let machine = &self.machines[node];
         let cluster = ClusterConfig {
-            node: NodeId(node as u32 + 1),
+            node: Some(NodeId(node as u32 + 1)),
+            join: Vec::new(),
+            rack: String::new(),
             listen: machine.address(PEERS),
             members: (1..).map(NodeId).zip(self.machines.iter().map(at)).collect(),
             peer_advertised: None,

@@ -45,6 +45,10 @@ pub(crate) const REQUESTS: &[(FrameKind, &str)] = &[
          0c00000000000000 0d00000000000000 02 ffffffff 0d00000000000000 0e00000000000000 02 07000000",
     ),
     (FrameKind::DescribeQueues, "01000000 8877665544332211"),
+    (FrameKind::Order, "06 8877665544332211 01000000 02000000 ffff"),
+    (FrameKind::Recover, "01000000 02000000 01"),
+    (FrameKind::GrowTopic, "01000000 74 05000000"),
+    (FrameKind::Replicas, "01000000 74"),
 ];
 
 pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
@@ -93,6 +97,16 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
         "0000 01000000 8877665544332211 0000 0100000000000000 0200000000000000 0300000000000000 0400000000000000 \
          0b00000000000000 0f00000000000000 d204000000000000",
     ),
+    (
+        FrameKind::Order,
+        "0000 01000000 8877665544332211 02000000 0300000000000000 04000000 01 01000000 02000000 01000000 02000000 01000000 74",
+    ),
+    (
+        FrameKind::Recover,
+        "0000 01000000 8877665544332211 01000000 74 03000000 00000000 0400000000000000 0500000000000000",
+    ),
+    (FrameKind::GrowTopic, "0000 0700000000000000"),
+    (FrameKind::Replicas, "0000 01000000 02000000 01000000 02000000 0100 00000000"),
 ];
 
 /// Both directions of a kind against its golden bytes.
@@ -384,4 +398,33 @@ fn errors_are_golden() {
     encode_push_end(3, &gone, &mut out);
     assert_eq!(out, hex("0b000000 0240 01 00 03000000 00000000 1e00 03 04000000 676f6e65"));
     assert_eq!(decode_push_end(&one_frame(out).1), Ok(gone));
+}
+
+#[test]
+fn orders_to_a_cluster_are_golden() {
+    use flumen_model::cluster::{Loss, Order, Progress};
+    let (node, t) = (flumen_model::NodeId(2), || "t".to_owned());
+    let progress = Progress {
+        moving: vec![GROUP],
+        waiting: 2,
+        bytes_left: 3,
+        leaders_astray: 4,
+        is_balancing: true,
+        leaving: vec![node],
+        obstacles: vec![(node, t())],
+    };
+    check(OrderRequest { order: Order::Move(GROUP, vec![(node, None)]) }, OrderReply { progress });
+    let loss = Loss {
+        group: GROUP,
+        topic: t(),
+        partition: flumen_model::PartitionNumber(3),
+        keeper: None,
+        end: Offset(4),
+        records_missing: 5,
+    };
+    check(RecoverRequest { lost: vec![node], is_confirmed: true }, RecoverReply { losses: vec![loss] });
+    check(GrowTopicRequest { name: t(), partitions: 5 }, MetadataVersion { metadata_version: 7 });
+    let placed =
+        PartitionReplicas { leader: Some(node), wanted: vec![(node, ShardId(1))], before: Vec::new() };
+    check(ReplicasRequest { topic: t() }, ReplicasReply { partitions: vec![placed] });
 }

@@ -38,6 +38,9 @@ fn comes_back(
             let newly = entries.iter().filter(|entry| entry.index > applied && entry.index <= commit);
             newly.for_each(|entry| shard.apply(&log, entry));
             if number == checkpoint {
+                if entries.last().is_some_and(|last| last.kind == EntryKind::Conf) {
+                    log.set_conf(Conf::of_voters([REPLICA]));
+                }
                 shard.checkpoint(&log, &Quiet).await.expect("space");
             }
             if over_files {
@@ -83,6 +86,15 @@ fn a_suffix_that_was_replaced_again_and_again_never_rises_again() {
             });
         }
     }
+}
+
+#[test]
+fn what_was_cut_off_does_not_rise_again_when_the_other_voters_have_left() {
+    let mut leaving = ready(2, 5..8, 9);
+    leaving.entries[2] = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..leaving.entries[2].clone() };
+    comes_back(vec![ready(1, 0..20, 4), leaving], (false, 2), |group| {
+        assert_eq!(state(group), (ready(2, 0..0, 9).hard_state.expect("one"), vec![], Offset(7)));
+    });
 }
 
 #[test]

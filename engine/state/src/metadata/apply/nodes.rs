@@ -20,7 +20,7 @@ impl Metadata {
         }
         let members = init.members.iter().map(|member| (member.id, member.directory, member.shards));
         let sound = (1..=NODES_MAX).contains(&members.len())
-            && are_members(members)
+            && are_members(members, false)
             && (init.alone().is_some() || init.is_cluster())
             && init.next_group >= GroupId::FIRST_DATA
             && init.next_producer.0 >= 0
@@ -56,11 +56,29 @@ impl Metadata {
             ));
         }
         let Announcement { batch_bytes_max, rack, addresses, .. } = said.clone();
-        Ok(self.put_node(Node { batch_bytes_max, rack, addresses: Some(addresses), ..node.clone() }))
+        Ok(self.put_node(Node {
+            batch_bytes_max,
+            rack,
+            addresses: Some(addresses),
+            joined_at: None,
+            ..node.clone()
+        }))
     }
 
     pub(super) fn set_node_state(&mut self, node: NodeId, state: NodeState) -> Result<Outcome> {
-        let node = Node { state, ..self.node(node)?.clone() };
+        let old = self.node(node)?;
+        if old.state == NodeState::Lost && state != NodeState::Lost {
+            return Err(invalid(format!(
+                "node {node} was given up for good: let its machine join with an empty directory"
+            )));
+        }
+        let node = Node { state, away: old.away || state == NodeState::Lost, ..old.clone() };
+        if !node.stays() {
+            self.check_moves()?;
+            if old.stays() && self.tables.size() == 1 {
+                return Err(invalid(format!("node {} is the last one: let another one join first", node.id)));
+            }
+        }
         Ok(self.put_node(node))
     }
 
@@ -90,8 +108,11 @@ impl Metadata {
         if self.tables.node(node.id) == Some(&node) {
             return Outcome::Unchanged;
         }
-        let at = node.id.0 as usize - 1;
-        Arc::make_mut(&mut self.tables_mut().nodes)[at] = node;
+        let nodes = Arc::make_mut(&mut self.tables_mut().nodes);
+        match nodes.binary_search_by_key(&node.id, |known| known.id) {
+            Ok(at) => nodes[at] = node,
+            Err(at) => nodes.insert(at, node),
+        }
         Outcome::Node
     }
 

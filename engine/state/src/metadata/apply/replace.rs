@@ -2,6 +2,7 @@
 //! another replica: the lost ones are never asked again, and the new ones begin with what the others have. So it is with
 //! a single replica whose log is damaged.
 
+use super::moves::Giver;
 use super::{Metadata, Outcome, ids_used_up, invalid};
 use crate::metadata::node::{Member, Node};
 use crate::metadata::topic::{FirstReplicas, Partition, Topic};
@@ -21,27 +22,9 @@ impl Metadata {
             return Ok(Outcome::Unchanged);
         }
         self.check_new_directory(&old, new)?;
-        let lost: Vec<Arc<Topic>> = self
-            .tables
-            .topics
-            .iter()
-            .map(|(_, topic)| topic)
-            .filter(|topic| is_on(topic, new))
-            .cloned()
-            .collect();
-        let count =
-            lost.iter().flat_map(|topic| &topic.partitions).filter(|one| one.on(new.id).is_some()).count();
-        let end = self.next_replica.checked_add(count as u64).ok_or_else(ids_used_up)?;
-        let mut ids = (self.next_replica..end).map(ReplicaId);
-        for topic in lost {
-            let mut topic = Topic::clone(&topic);
-            for partition in &mut topic.partitions {
-                self.replace_replica(partition, new, &mut ids);
-            }
-            self.tables_mut().put(Arc::new(topic));
-        }
-        self.next_replica = end;
-        self.forget_purges(new);
+        let lost = self.stored_on(new.id);
+        self.edit(&lost, |partition, (), giver| replace_replica(partition, new, giver))?;
+        self.forget_purges(new.id);
         let Member { directory, shards, batch_bytes_max, .. } = *new;
         Ok(self.put_node(Node {
             directory,
@@ -103,6 +86,11 @@ impl Metadata {
                 ),
             ));
         }
+        self.check_directory(new)
+    }
+
+    /// Refuses a directory that cannot be a node of this cluster.
+    pub(super) fn check_directory(&self, new: &Member) -> Result<()> {
         if new.shards == 0 || self.tables.nodes.iter().any(|node| node.directory == new.directory) {
             return Err(invalid("a new directory has at least one shard, and is no other node's"));
         }
@@ -117,40 +105,46 @@ impl Metadata {
         Ok(())
     }
 
-    /// Puts a new replica in the place of the lost one.
-    fn replace_replica(
-        &mut self,
-        partition: &mut Partition,
-        new: &Member,
-        ids: &mut impl Iterator<Item = ReplicaId>,
-    ) {
-        let is_only = partition.replicas.len() == 1;
-        let Some(replica) = partition.replicas.iter_mut().find(|replica| replica.node == new.id) else {
-            return;
-        };
-        self.loads.release(replica.node, replica.shard);
-        replica.id = ids.next().expect("one was counted for each");
-        replica.shard = ShardId(replica.shard.0 % new.shards);
-        self.loads.hold(replica.node, replica.shard);
-        if is_only {
-            partition.born = FirstReplicas { lowest: replica.id, count: 1 };
-            partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_OF_A_LIFE);
-        }
+    /// The partitions that take room on a node.
+    pub(super) fn stored_on(&self, node: NodeId) -> Vec<(GroupId, ())> {
+        let view = self.view();
+        let there = view.partitions().filter(|one| one.stored().any(|replica| replica.node == node));
+        there.map(|partition| (partition.group, ())).collect()
     }
 
     /// What was still to be deleted there is gone with the disk.
-    fn forget_purges(&mut self, new: &Member) {
+    pub(super) fn forget_purges(&mut self, node: NodeId) {
         let unpurged = self.tables.tombstones.iter().flat_map(|(topic, tombstone)| {
-            let there = tombstone.replicas.iter().filter(|replica| replica.node == new.id);
+            let there = tombstone.replicas.iter().filter(move |replica| replica.node == node);
             there.map(|replica| (*topic, replica.shard))
         });
         let unpurged: Vec<(TopicId, ShardId)> = unpurged.collect();
         for (topic, shard) in unpurged {
-            self.purge_done(topic, new.id, shard);
+            self.purge_done(topic, node, shard);
         }
     }
 }
 
-fn is_on(topic: &Topic, node: &Member) -> bool {
-    topic.partitions.iter().any(|partition| partition.on(node.id).is_some())
+/// Puts a new replica in the place of the lost one, if that was wanted.
+fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut Giver) -> Result<()> {
+    partition.retired.retain(|replica| replica.node != new.id);
+    let wanted = partition.places();
+    partition.replicas.retain(|replica| replica.node != new.id || wanted.contains(&replica.place()));
+    let is_only = partition.replicas.len() == 1;
+    partition.moving.iter_mut().for_each(|moving| moving.ticket = giver.ticket);
+    let Some(replica) = partition.replicas.iter_mut().find(|replica| replica.node == new.id) else {
+        return Ok(());
+    };
+    *replica = giver.replica((new.id, ShardId(replica.shard.0 % new.shards)))?;
+    if is_only {
+        begin_again(partition);
+    }
+    Ok(())
+}
+
+/// Has a partition begin with nothing, on the one replica that it has.
+pub(super) fn begin_again(partition: &mut Partition) {
+    partition.born = FirstReplicas { lowest: partition.replicas[0].id, count: 1 };
+    partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_OF_A_LIFE);
+    partition.moving = None;
 }

@@ -1,11 +1,11 @@
 //! A state that is put together from a snapshot and checked, part by part.
 
 use super::Head;
-use crate::metadata::Metadata;
 use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_sound};
-use crate::metadata::topic::{Tombstone, Topic};
+use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{Birth, Tables};
+use crate::metadata::{FEATURE_MOVES, Metadata};
 use flumen_model::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{GroupId, NodeId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -35,7 +35,13 @@ impl Restoring {
         let said = |node: &Node| {
             node.addresses.as_ref().is_none_or(|told| is_sound(node.batch_bytes_max, &node.rack, told))
         };
-        if nodes.len() > NODES_MAX || !are_members(members) || !nodes.iter().all(said) {
+        let has_moves = head.features.get() & FEATURE_MOVES != 0;
+        let is_deserted = !nodes.is_empty() && !nodes.iter().any(Node::stays);
+        if nodes.len() > NODES_MAX
+            || is_deserted
+            || !are_members(members, has_moves)
+            || !nodes.iter().all(said)
+        {
             return Err("its nodes cannot be");
         }
         let birth = Birth { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.born.get()) };
@@ -56,8 +62,26 @@ impl Restoring {
         Ok(Restoring { state, tables, groups: BTreeSet::new() })
     }
 
-    /// A group is given once, by the counter, and has its replicas on different nodes, on shards that are there.
-    fn group(&mut self, group: GroupId, places: &[(NodeId, ShardId)]) -> Checked<()> {
+    pub(super) fn shape(
+        &mut self,
+        removed: Vec<NodeId>,
+        voters_ticket: u64,
+        balance_ticket: u64,
+    ) -> Checked<()> {
+        if !removed.is_sorted_by(|one, next| one < next)
+            || removed.iter().any(|id| self.tables.node(*id).is_some())
+        {
+            return Err("its removed nodes are out of order, or there");
+        }
+        let tables = &mut self.tables;
+        (tables.removed, tables.voters_ticket, tables.balance_ticket) =
+            (Arc::new(removed), voters_ticket, balance_ticket);
+        Ok(())
+    }
+
+    /// A group is given once, by the counter, and has its replicas on different shards that are there; the first `wanted` on
+    /// different nodes.
+    fn group(&mut self, group: GroupId, places: &[(NodeId, ShardId)], wanted: usize) -> Checked<()> {
         let given = group >= GroupId::FIRST_DATA && group.0 < self.state.next_group;
         if !given || !self.groups.insert(group) {
             return Err("a group was given twice or never");
@@ -66,9 +90,10 @@ impl Restoring {
             self.tables.node(node).is_some_and(|node: &Node| ShardId(node.shards) > shard)
         };
         let is_alone = |at: usize| places[..at].iter().all(|(node, _)| *node != places[at].0);
-        let right = (1..=REPLICAS_MAX).contains(&places.len())
+        let right = (1..=REPLICAS_MAX).contains(&wanted)
             && places.iter().all(is_there)
-            && (0..places.len()).all(is_alone);
+            && (0..wanted).all(is_alone)
+            && BTreeSet::from_iter(places).len() == places.len();
         if right {
             Ok(())
         } else {
@@ -80,13 +105,12 @@ impl Restoring {
         for partition in &topic.partitions {
             let given = |id: ReplicaId| (FIRST_DATA_REPLICA.0..self.state.next_replica).contains(&id.0);
             let born = (1..=REPLICAS_MAX).contains(&partition.born.count.into());
-            let mut ids = partition.replicas.iter().map(|replica| replica.id).chain(partition.born.ids());
+            let mut ids = partition.stored().map(|replica| replica.id).chain(partition.born.ids());
             if !born || !ids.all(given) {
                 return Err("a partition has a replica that was never given");
             }
-            let places: Vec<_> =
-                partition.replicas.iter().map(|replica| (replica.node, replica.shard)).collect();
-            self.group(partition.group, &places)?;
+            let places: Vec<_> = partition.stored().map(Replica::place).collect();
+            self.group(partition.group, &places, partition.wanted().len())?;
             self.state.loads.add(partition);
         }
         if self.tables.topics.last_key() >= Some(&topic.id) || self.tables.names.get(&topic.name).is_some() {
@@ -100,7 +124,7 @@ impl Restoring {
         // The replicas of a group stand together, as they did in the partition.
         for replicas in tombstone.replicas.chunk_by(|one, next| one.group == next.group) {
             let places: Vec<_> = replicas.iter().map(|replica| (replica.node, replica.shard)).collect();
-            self.group(replicas[0].group, &places)?;
+            self.group(replicas[0].group, &places, if self.tables.has_moves() { 1 } else { places.len() })?;
             places.into_iter().for_each(|(node, shard)| self.state.loads.hold(node, shard));
         }
         let newest = self.tables.tombstones.last_key();

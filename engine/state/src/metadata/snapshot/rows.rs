@@ -1,8 +1,10 @@
 //! Topics and tombstones as bytes. A node that is alone writes the rows of version 1, which name no nodes.
 
 use crate::metadata::factor::ReplicationFactor;
-use crate::metadata::flat::{Reader, put_count, put_fixed, put_string};
-use crate::metadata::topic::{FirstReplicas, Partition, Replica, Replicas, Tombstone, Topic, Unpurged};
+use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
+use crate::metadata::node::read_flag;
+use crate::metadata::reshape::{put_place, read_place};
+use crate::metadata::topic::{FirstReplicas, Move, Partition, Replica, Replicas, Tombstone, Topic, Unpurged};
 use bytes::{BufMut, BytesMut};
 use flumen_model::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::topic::{TopicName, TopicSettings};
@@ -60,7 +62,39 @@ pub(super) fn put_topic(out: &mut BytesMut, topic: &Topic, version: u16) {
                 out.put_u16_le(replica.shard.0);
             }
         }
+        if version > 2 {
+            put_moves(out, partition);
+        }
     }
+}
+
+fn put_moves(out: &mut BytesMut, partition: &Partition) {
+    out.put_u8(partition.is_single.into());
+    out.put_u8(partition.moving.as_ref().map_or(0, |moving| moving.wanted as u8));
+    if let Some(moving) = &partition.moving {
+        out.put_u64_le(moving.ticket);
+        put_list(out, &moving.before, put_place);
+        out.put_u8(moving.was_single.into());
+    }
+    put_list(out, &partition.retired, |out, replica| {
+        out.put_u64_le(replica.id.0);
+        put_place(out, &replica.place());
+    });
+}
+
+fn read_move(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<Box<Move>>> {
+    Ok(match usize::from(reader.u8()?) {
+        0 => None,
+        wanted if wanted > replicas => {
+            return Err(reader.malformed("a move wants replicas that are not there"));
+        }
+        wanted => Some(Box::new(Move {
+            wanted,
+            ticket: reader.u64()?,
+            before: reader.list(read_place)?,
+            was_single: read_flag(reader)?,
+        })),
+    })
 }
 
 pub(super) fn read_topic(reader: &mut Reader<'_>, version: u16) -> Result<Topic> {
@@ -79,12 +113,18 @@ pub(super) fn read_topic(reader: &mut Reader<'_>, version: u16) -> Result<Topic>
     if !(1..=TOPIC_PARTITIONS_MAX).contains(&count) {
         return Err(reader.malformed("a topic has no partitions or too many"));
     }
-    let partitions =
-        (0..count).map(|number| read_partition(reader, number, version)).collect::<Result<_>>()?;
+    let partitions = (0..count)
+        .map(|number| read_partition(reader, number, replication, version))
+        .collect::<Result<_>>()?;
     Ok(Topic { id, name, settings, created, replication, partitions })
 }
 
-fn read_partition(reader: &mut Reader<'_>, number: u32, version: u16) -> Result<Partition> {
+fn read_partition(
+    reader: &mut Reader<'_>,
+    number: u32,
+    replication: ReplicationFactor,
+    version: u16,
+) -> Result<Partition> {
     let row: &PartitionRow = reader.fixed()?;
     let shard_or_first = row.shard_or_first.get();
     let lowest = if version > 1 { Some(ReplicaId(reader.u64()?)) } else { None };
@@ -101,12 +141,19 @@ fn read_partition(reader: &mut Reader<'_>, number: u32, version: u16) -> Result<
         Some(lowest) => FirstReplicas { lowest, count: shard_or_first },
         None => FirstReplicas { lowest: alone, count: 1 },
     };
+    let (is_single, moving, retired) = match version {
+        1 | 2 => (replication.is_single(), None, Vec::new()),
+        _ => (read_flag(reader)?, read_move(reader, replicas.len())?, reader.list(replica)?),
+    };
     Ok(Partition {
         number: PartitionNumber(number),
         group: GroupId(row.group.get()),
         replicas,
         born,
         leader_epoch_base: row.leader_epoch_base.get(),
+        is_single,
+        moving,
+        retired,
     })
 }
 

@@ -26,6 +26,7 @@ fn shard(number: u16) -> ShardReport {
         shard: ShardId(number),
         partitions: Vec::new(),
         standing: Some(ShardStanding {
+            heartbeats: 0,
             leads: 2,
             leaderless: 1,
             behind: BTreeMap::from([(NodeId(3), Behind { replicas: 4, entries_max: 5 })]),

@@ -42,7 +42,13 @@ impl Members for Processes {
         command.args(["--set", "spin_us=0"]);
         command.args(self.host.iter().flat_map(|host| ["--host", host]));
         let form: Vec<String> = member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();
-        command.args(["--node", &member.number.to_string(), "--form", &form.join(",")]);
+        let join: Vec<String> = member.join.iter().map(ToString::to_string).collect();
+        if !form.is_empty() {
+            command.args(["--node", &member.number.to_string(), "--form", &form.join(",")]);
+        } else if !join.is_empty() {
+            command.args(["--join", &join.join(",")]);
+        }
+        command.args(member.settings.iter().flat_map(|setting| ["--set", setting]));
         let doors = [("--native", member.native), ("--kafka", member.kafka), ("--peer", member.peer)];
         command.args(doors.iter().flat_map(|(flag, at)| [flag.to_string(), at.to_string()]));
         command.arg("--data").arg(&member.data);

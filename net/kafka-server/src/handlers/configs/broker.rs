@@ -64,7 +64,7 @@ pub(super) fn settings(
             let name = name_of(setting.key)?;
             Some(Shown { name, read_only: true, ..Shown::of_topic(setting) })
         });
-    let replicas = ReplicationFactor::default().replicas(nodes);
+    let replicas = ReplicationFactor::default().replicas(nodes).min(limits.default_replicas);
     Ok(of_topics.chain(own(id, setup, replicas, defaults, limits)).collect())
 }
 
@@ -92,6 +92,13 @@ fn of_broker(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
             KAFKA_RELEASE,
             KAFKA_RELEASE,
             "The release of Kafka whose protocol is spoken.",
+        ),
+        entry(
+            "replica.selector.class",
+            String,
+            "",
+            "",
+            "None: consumers read from leaders, whatever their client.rack says.",
         ),
         entry("log.dirs", String, &setup.data, "", "The data directory."),
         entry(

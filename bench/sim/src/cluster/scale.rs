@@ -1,0 +1,140 @@
+//! A very large cluster of shipped nodes, without clients: what it keeps, what it says while nothing happens, and how long all
+//! partitions take to be led again after a machine's death. Simulated time knows timers, links and disks, and no processor's work:
+//! that is told by the time that the simulation itself takes.
+
+use super::REPLICAS;
+use super::site::{self, Seen};
+use crate::face::{Answer, Asker};
+use flumen_engine::metadata::{Command, CreateTopic, FEATURE_MOVES, Init, Member, Metadata};
+use flumen_io::Host;
+use flumen_io::mem::{ClusterMachine, MemCluster, MemHost};
+use flumen_model::limits::Limits;
+use flumen_model::topic::TopicName;
+use flumen_model::{Code, NodeId, ShardId, TopicId, UnixMillis};
+use flumen_node::simulated::mains;
+use flumen_node::{Handle, NodeConfig};
+use flumen_wire::CreateTopicRequest;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TOPIC_PARTITIONS: usize = 2_000;
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// After so long without a change, all groups rest that can.
+const RESTS_AFTER: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Lets so many nodes with so many partitions live, and tells each figure when it is known.
+///
+/// # Errors
+/// What keeps the machines from running.
+pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> std::io::Result<()> {
+    tell(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
+    let cluster = MemCluster::new();
+    cluster.set_poll_budget(None);
+    let machines: Vec<_> =
+        (0..nodes).map(|number| cluster.machine(&format!("node {}", number + 1), site::ip(number))).collect();
+    let shared = cluster.clone();
+    let script = move |host: MemHost| async move {
+        let (seen, mut handles): (Vec<_>, Vec<_>) = machines.iter().enumerate().map(start).unzip();
+        assert!(
+            shared.until(PATIENCE, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
+            "the nodes do not join"
+        );
+        host.sleep(RESTS_AFTER).await;
+        tell(format!("{nodes} nodes have joined"));
+        let mut asker = Asker::at(&host, "scale", site::native(0));
+        for (name, partitions) in topics(partitions) {
+            match asker
+                .insist(ShardId(0), &CreateTopicRequest { name, partitions, settings: Vec::new() }, PATIENCE)
+                .await
+            {
+                Answer::Refused(error) if error.code != Code::TopicExists => return tell(error.message),
+                _ => {}
+            }
+        }
+        until_led(&host, &handles, partitions).await;
+        tell(format!("{partitions} partitions are led"));
+        count_heartbeats(&host, &handles, "at rest", &tell).await;
+        machines[nodes - 1].cut_power();
+        handles.pop();
+        tell(format!(
+            "a machine is dead: all are led again after {:.1?}",
+            until_led(&host, &handles, partitions).await
+        ));
+        count_heartbeats(&host, &handles, "while it is away", &tell).await;
+    };
+    cluster.run(1, script).map(drop)
+}
+
+fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<Seen>, Arc<Handle>) {
+    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+    let limits =
+        Limits { scrub_every_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
+    let config = NodeConfig { limits, ..site::config(number, REPLICAS, 1) };
+    machine.start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
+    (seen, handle)
+}
+
+fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
+    (0..partitions)
+        .step_by(TOPIC_PARTITIONS)
+        .map(move |first| (format!("topic-{first}"), TOPIC_PARTITIONS.min(partitions - first) as u32))
+}
+
+/// The partitions that the nodes lead, and the heartbeats that they have sent.
+async fn look(host: &MemHost, handles: &[Arc<Handle>]) -> (usize, u64) {
+    handles.iter().for_each(|handle| handle.want_reports());
+    host.sleep(LOOK_EVERY).await;
+    let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.standing);
+    standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
+}
+
+async fn until_led(host: &MemHost, handles: &[Arc<Handle>], partitions: usize) -> Duration {
+    let began = host.now();
+    while look(host, handles).await.0 < partitions {
+        assert!(host.now().since(began) < PATIENCE, "some partitions get no leader");
+    }
+    host.now().since(began)
+}
+
+async fn count_heartbeats(host: &MemHost, handles: &[Arc<Handle>], when: &str, tell: &impl Fn(String)) {
+    host.sleep(RESTS_AFTER).await;
+    let (_, before) = look(host, handles).await;
+    tell("counting for a second".to_owned());
+    host.sleep(Duration::from_secs(1) - LOOK_EVERY).await;
+    let sent = look(host, handles).await.1 - before;
+    tell(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
+}
+
+/// What a checkpoint of the same topics takes.
+fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
+    let id = |bits: u32| TopicId::from_random(bits.into()).0;
+    let members = (1..=nodes as u32).map(|node| Member {
+        id: NodeId(node),
+        directory: id(node),
+        shards: 1,
+        batch_bytes_max: 1,
+    });
+    let birth = [
+        Command::Init(Init::cluster(id(0), members.collect(), UnixMillis(0))),
+        Command::FinalizeFeatures { features: FEATURE_MOVES },
+    ];
+    let creations = topics(partitions).zip(0..).map(|((name, partitions), id_bits)| {
+        let (name, settings, replication) =
+            (TopicName::new(&name).expect("a plain name"), Default::default(), Default::default());
+        Command::CreateTopic(CreateTopic {
+            name,
+            id_bits,
+            time: UnixMillis(0),
+            partitions,
+            partitions_per_shard_max: u32::MAX,
+            settings,
+            replication,
+        })
+    });
+    let mut metadata = Metadata::new();
+    for (command, index) in birth.into_iter().chain(creations).zip(1..) {
+        metadata.apply(index, &command.encode()).expect("nothing speaks against it");
+    }
+    metadata.snapshot().len()
+}

@@ -1,0 +1,174 @@
+//! A cluster that begins as one node and never keeps its shape: machines join, are drained, leave and die, and come back empty as
+//! new nodes. A machine keeps its place and its addresses; the cluster gives it another number each time.
+
+use super::faults::Conductor;
+use super::{Member, NODES, SHARDS, form, standing};
+use flumen_client::blocking::RawConnection;
+use flumen_model::cluster::{Order, Progress};
+use flumen_model::error::{Code, Error, Kind, Result};
+use flumen_model::{NodeId, ShardId};
+use flumen_wire::{OrderRequest, PartitionReplicas, ReplicasRequest, Request};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const MACHINES: usize = 6;
+/// So long a cluster may be without a controller, and take to remove a node.
+const PATIENCE: Duration = Duration::from_secs(60);
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// All machines; the first one begins the cluster.
+pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
+    let alone =
+        |member| Member { form: Vec::new(), join: Vec::new(), settings: &["replace_after_ms=5s"], ..member };
+    Ok(form::members(dir, SHARDS, MACHINES)?.into_iter().map(alone).collect())
+}
+
+/// Asks one node after the other, until one answers.
+pub(super) fn ask<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
+    let (give_up, mut nodes) = (Instant::now() + PATIENCE, nodes.iter().cycle());
+    loop {
+        let connected =
+            RawConnection::connect_following(nodes.next().expect("there is a node"), Some(ShardId(0)));
+        match connected.and_then(|mut connection| connection.call(request)) {
+            Err(error) if error.kind() != Kind::Invalid && Instant::now() < give_up => {
+                std::thread::sleep(AGAIN)
+            }
+            answer => return answer,
+        }
+    }
+}
+
+pub(super) fn order(nodes: &[SocketAddr], order: Order) -> Result<Progress> {
+    Ok(ask(nodes, &OrderRequest { order })?.progress)
+}
+
+impl Conductor {
+    fn natives(&self) -> Vec<SocketAddr> {
+        self.fleet.running().into_iter().map(|machine| self.scene.natives[machine]).collect()
+    }
+
+    pub(super) fn order(&self, given: Order) -> Result<Progress> {
+        order(&self.natives(), given)
+    }
+
+    /// The number that a machine has now.
+    fn number(&self, machine: usize) -> Result<NodeId> {
+        let native = self.scene.natives[machine];
+        let shards = standing::shards(native)?;
+        let mut nodes = shards[0]["cluster"]["whole"]["nodes"].as_array().into_iter().flatten();
+        let own = nodes
+            .rfind(|node| node["native"] == native.to_string().as_str())
+            .and_then(|node| node["node"].as_u64());
+        own.map(|number| NodeId(number as u32))
+            .ok_or_else(|| Error::new(Code::Timeout, format!("the cluster does not know of {native}")))
+    }
+
+    /// Where all partitions are, in the order of the scene.
+    fn replicas(&self) -> Result<Vec<PartitionReplicas>> {
+        let of = |(topic, _): &(&str, i32)| {
+            Ok(ask(&self.natives(), &ReplicasRequest { topic: (*topic).to_owned() })?.partitions)
+        };
+        Ok(self.scene.script.topics.iter().map(of).collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    /// For each partition, the machines that must have it.
+    pub(super) fn holders(&self) -> Result<Vec<Vec<usize>>> {
+        let running = self.fleet.running();
+        if running.len() <= NODES {
+            return Ok(vec![running; self.scene.places.len()]);
+        }
+        let numbers = running.iter().map(|machine| self.number(*machine)).collect::<Result<Vec<_>>>()?;
+        let machines = |one: PartitionReplicas| {
+            let found: Vec<usize> = one
+                .wanted
+                .iter()
+                .filter_map(|(node, _)| numbers.iter().position(|known| known == node))
+                .map(|at| running[at])
+                .collect();
+            Some(found)
+                .filter(|found| found.len() == NODES)
+                .ok_or_else(|| Error::new(Code::Timeout, format!("a partition lacks replicas: {one:?}")))
+        };
+        self.replicas()?.into_iter().map(machines).collect()
+    }
+
+    /// Waits until nothing moves, and a node has nothing any more.
+    fn wait_until_still(&mut self, empty: Option<NodeId>) -> Result<()> {
+        self.wait_while(|this| {
+            std::thread::sleep(AGAIN);
+            let said = this.replicas().and_then(|replicas| Ok((replicas, this.order(Order::Look)?)));
+            let is_still = said.as_ref().is_ok_and(|(replicas, progress)| {
+                let is_left =
+                    replicas.iter().flat_map(|one| &one.wanted).any(|(node, _)| Some(*node) == empty);
+                !is_left
+                    && !progress.is_balancing
+                    && progress.moving.is_empty()
+                    && progress.waiting == 0
+                    && progress.leaving.is_empty()
+            });
+            (!is_still).then(|| format!("the moves did not end ({said:?})"))
+        })
+    }
+
+    fn any_machine(&mut self) -> usize {
+        let running = self.fleet.running();
+        running[self.chance.below(running.len())]
+    }
+
+    /// A machine that three others can do without, and its number.
+    fn spare(&mut self) -> Result<(usize, NodeId)> {
+        while self.fleet.running().len() <= NODES {
+            self.join()?;
+        }
+        let machine = self.any_machine();
+        Ok((machine, self.number(machine)?))
+    }
+
+    pub(super) fn join(&mut self) -> Result<String> {
+        let running = self.fleet.running();
+        let Some(machine) = (0..MACHINES).find(|machine| !running.contains(machine)) else {
+            return Ok(format!("{}; {}", self.leave()?, self.join()?));
+        };
+        self.fleet.renew(machine)?;
+        self.start(&[machine])?;
+        self.wait_until_still(None)?;
+        Ok(format!(
+            "machine {} joined as node {}, beside {}",
+            machine + 1,
+            self.number(machine)?,
+            running.len()
+        ))
+    }
+
+    pub(super) fn leave(&mut self) -> Result<String> {
+        let (machine, node) = self.spare()?;
+        self.scene.tell(format!("node {node} on machine {} is removed", machine + 1));
+        self.order(Order::Remove(node, false))?;
+        self.fleet.wait_refusing(machine, "was removed")?;
+        self.wait_until_still(Some(node))?;
+        Ok(format!("node {node} was emptied and left"))
+    }
+
+    pub(super) fn die(&mut self) -> Result<String> {
+        let (machine, node) = self.spare()?;
+        self.scene.tell(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
+        self.fleet.kill(machine)?;
+        self.wait_until_still(Some(node))?;
+        self.order(Order::Remove(node, false))?;
+        self.wait_until_still(Some(node))?;
+        Ok(format!("kill -9 of node {node} for good: its replicas were made anew"))
+    }
+
+    pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
+        let ((_, node), killed) = (self.spare()?, self.any_machine());
+        self.scene.tell(format!("node {node} is drained"));
+        self.order(Order::Drain(node))?;
+        self.wait(down / 2)?;
+        let meanwhile = self.kill(&[killed], down, &format!("node {}", self.number(killed)?))?;
+        self.wait_until_still(Some(node))?;
+        self.order(Order::Undrain(node))?;
+        self.wait_until_still(None)?;
+        Ok(format!("node {node} was drained and got its share back; meanwhile {meanwhile}"))
+    }
+}

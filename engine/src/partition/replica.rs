@@ -1,0 +1,133 @@
+//! A partition as one replica of its group: what committed entries and changes of leadership mean for it, and for who waits there.
+
+use super::waiting::lost_leadership;
+use super::{Machine, Partition};
+use crate::recent::Recent;
+use crate::replicated::{Replicated, Role, is_alone};
+use bytes::Bytes;
+use flumen_io::Host;
+use flumen_log::GroupLog;
+use flumen_model::limits::Limits;
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+impl<H: Host> Partition<H> {
+    /// Whether `min.insync.replicas` asks for more disks than a commit does: both of two nodes, or all three.
+    pub(super) fn wants_more_than_majority(&self) -> bool {
+        self.settings.borrow().replicas_min() > self.log.state().start.conf.voters.len() / 2 + 1
+    }
+
+    /// Answers those who wait for so many disks, when these have their batches or have fallen out.
+    pub(super) fn release_held(&self) {
+        self.waiting.release(|index| {
+let (driver, wanted) = (self.driver.borrow(), self.settings.borrow().replicas_min());
+let driver = driver.as_ref()?;
+if driver.holding(index).count() >= wanted {
+return Some(Ok(()));
+}
+let message = "the batch is stored on fewer replicas than min.insync.replicas: start the others, and send it again";
+(driver.in_sync().count() < wanted).then(|| Err(Error::new(Code::Timeout, message)))
+});
+    }
+}
+
+impl<H: Host> Replicated<H> for Partition<H> {
+    fn log(&self) -> &Rc<GroupLog<H>> {
+        &self.log
+    }
+
+    fn driver(&self) -> &RefCell<Option<Driver>> {
+        &self.driver
+    }
+
+    fn dirty(&self) -> &Cell<bool> {
+        &self.dirty
+    }
+
+    fn rests(&self) -> &Cell<bool> {
+        &self.rests
+    }
+
+    fn told(&self) -> &Cell<(ReplicaId, Term)> {
+        &self.told
+    }
+
+    fn appending(&self, entries: &[Entry]) {
+        self.note_entries(entries);
+    }
+
+    fn committed(&self, entry: &Entry) {
+        self.producers.borrow_mut().commit(entry.index.0);
+        if entry.kind == EntryKind::Batch {
+            self.stuck.set(false);
+            self.load.add(entry.data.len());
+            self.in_flight_bytes.set(self.in_flight_bytes.get().saturating_sub(entry.data.len()));
+        } else if is_alone(&self.log) {
+            self.recent.borrow_mut().pass(entry);
+        } else {
+            self.recent.borrow_mut().push(entry);
+        }
+        if entry.kind == EntryKind::Command {
+            self.note_shares(entry);
+        }
+        self.waiting.committed(entry, || self.wants_more_than_majority());
+    }
+
+    fn settle(&self, role: Role, has_committed: bool) {
+        let before = self.role.replace(role);
+        // What was proposed in an older term may be cut off, or commit without anybody here knowing.
+        if before.term() != role.term() {
+            self.stuck.set(false);
+            self.in_flight_bytes.set(0);
+            self.sharing.forget_lent();
+            self.waiting.refuse(&lost_leadership());
+        }
+        // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
+        if before != role || role == Role::Follows {
+            self.next_offset.set(self.log.high_watermark());
+        }
+        if before != role || has_committed {
+            self.wake_watchers();
+        }
+        self.release_held();
+    }
+
+    fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry> {
+        let batches = self.log.segments().map_or_else(Vec::new, |of| of.cached_from(range.0.0, bytes_max));
+        let batches = batches.into_iter().map(|batch| Entry {
+            index: Index(batch.index),
+            term: Term(batch.term),
+            kind: EntryKind::Batch,
+            data: batch.bytes,
+        });
+        self.recent.borrow().run(range, bytes_max, batches)
+    }
+
+    fn kept_behind(&self) -> Index {
+        let cached = self.log.segments().map_or(0, |segments| segments.cached_behind());
+        self.recent.borrow().behind().max(Index(cached))
+    }
+
+    fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
+        *self.prepared.borrow_mut() = Some(Machine::restore(machine, limits.producers_per_partition_max)?);
+        Ok(())
+    }
+
+    fn begin_anew(&self) {
+        let prepared = self.prepared.take().expect("it was read before the log began anew");
+        *self.producers.borrow_mut() = prepared.producers;
+        self.sharing.begin_anew(prepared.shares);
+        let start = self.log.state().start.index;
+        self.noted.set(start);
+        self.proposed.take();
+        *self.recent.borrow_mut() = Recent::new(start, Vec::new());
+    }
+
+    fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)> {
+        let replicas = self.replicas.borrow();
+        let found = replicas.iter().find(|known| known.id == replica)?;
+        Some((found.node, found.shard))
+    }
+}

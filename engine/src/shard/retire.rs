@@ -1,0 +1,137 @@
+//! Replicas that leave a shard while their partitions live: they have moved away, or new ones take their places. It is a part of
+//! following the metadata, so that no birth comes between; and it never takes a replica that is newer than the order.
+
+use super::Shard;
+use super::follow::Birth;
+use crate::metadata::{Command, MetadataView, Reshape};
+use crate::partition::Partition;
+use flumen_io::Host;
+use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
+use flumen_replication::ReplicaId;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Files that cannot be removed are tried again after this long.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// A partition by its group, and by the name of its files.
+type Stored = (GroupId, TopicId, PartitionNumber);
+
+/// The order to delete a replica here, and whatever was here before it.
+pub(super) struct Retired {
+    stored: Stored,
+    replica: ReplicaId,
+}
+
+impl Retired {
+    pub(super) fn is<H: Host>(&self, partition: &Partition<H>) -> bool {
+        partition.group() == self.stored.0 && partition.log.state().replica <= self.replica
+    }
+}
+
+impl<H: Host> Shard<H> {
+    /// What a view orders to be deleted here, and is not yet.
+    pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<Retired> {
+        let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
+        discarded.retain(|(group, id), _| {
+            view.partition(*group).is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))
+        });
+        let mut orders = Vec::new();
+        for topic in view.topics_unlike(before) {
+            for placed in &topic.partitions {
+                let here = placed.retired.iter().filter(|replica| replica.place() == (self.node, self.id));
+                orders.extend(here.map(|replica| Retired {
+                    stored: (placed.group, topic.id, placed.number),
+                    replica: replica.id,
+                }));
+            }
+        }
+        orders.retain(|order| {
+            let group = order.stored.0;
+            !discarded.contains_key(&(group, order.replica))
+                && partitions.get(&group).is_none_or(|one| order.is(one))
+        });
+        orders
+    }
+
+    pub(super) async fn retire(self: &Rc<Self>, orders: &[Retired]) -> Result<()> {
+        self.remove_all(&orders.iter().map(|order| order.stored).collect::<Vec<_>>()).await?;
+        for topic in orders.iter().map(|order| order.stored.1).collect::<BTreeSet<_>>() {
+            if self.partitions.borrow().values().all(|one| one.topic() != topic) {
+                self.log.tidy_topic(topic).await;
+            }
+        }
+        self.discarded
+            .borrow_mut()
+            .extend(orders.iter().map(|order| ((order.stored.0, order.replica), false)));
+        Ok(())
+    }
+
+    /// What the controller has yet to be told of that.
+    pub(crate) fn take_discarded(&self) -> Option<Command> {
+        let mut discarded = self.discarded.borrow_mut();
+        let untold = discarded
+            .iter_mut()
+            .filter_map(|(replica, is_told)| (!std::mem::replace(is_told, true)).then_some(*replica));
+        Some(untold.collect::<Vec<_>>())
+            .filter(|untold| !untold.is_empty())
+            .map(|untold| Reshape::Discarded(untold).into())
+    }
+
+    /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
+    pub(super) async fn make_way(self: &Rc<Self>, births: &[Birth]) -> Result<()> {
+        let joining = births.iter().filter(|birth| birth.joins());
+        self.remove_all(&joining.map(|birth| (birth.group, birth.topic, birth.number)).collect::<Vec<_>>())
+            .await
+    }
+
+    async fn remove_all(self: &Rc<Self>, stored: &[Stored]) -> Result<()> {
+        for (group, ..) in stored {
+            let Some(old) = self.partitions.borrow().get(group).cloned() else { continue };
+            match old.damaged() {
+                Some(_) => tracing::warn!(
+                    group = group.0,
+                    "a damaged replica is deleted, and a new one is filled from the others"
+                ),
+                None => tracing::info!(group = group.0, "a replica that has moved away is deleted"),
+            }
+            old.has_left.set(true);
+            self.let_go(
+                &old,
+                &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
+            );
+            // A fill has files of its own there.
+            while self.copies.filled.get() == (*group, true) {
+                self.host.sleep(AGAIN / 100).await;
+            }
+            if let Some(segments) = old.log.segments() {
+                segments.retire().await;
+            }
+        }
+        let mut has_trash = false;
+        for (_, topic, number) in stored {
+            has_trash |= self.discard(*topic, *number).await?;
+        }
+        if has_trash {
+            let log = self.log.clone();
+            drop(self.host.spawn(async move {
+                log.empty_trash()
+                    .await
+                    .inspect_err(|error| tracing::warn!(%error, "left-over files stay until the next start"))
+            }));
+        }
+        Ok(())
+    }
+
+    async fn discard(&self, topic: TopicId, number: PartitionNumber) -> Result<bool> {
+        while !self.closing.get() {
+            match self.log.discard_partition(topic, number).await {
+                Ok(had_files) => return Ok(had_files),
+                Err(error) => tracing::error!(%error, "a replica's files cannot be removed yet"),
+            }
+            self.host.sleep(AGAIN).await;
+        }
+        Err(Error::new(Code::Closed, "the node is closing"))
+    }
+}

@@ -1,0 +1,110 @@
+//! What a shard tells the controller of its replicas; and how one of them goes on alone when a person has given the others up.
+
+use super::Shard;
+use crate::replicated::{Replicated, Role};
+use flumen_io::Host;
+use flumen_model::cluster::{Holding, Survey};
+use flumen_model::{Code, Error, GroupId, Result};
+use flumen_replication::Driver;
+use std::time::Duration;
+
+/// So many groups are looked at before others have their turn on this core.
+const AT_ONCE: usize = 128;
+/// Between two steps of replicas that go on alone,
+const STEP_EVERY: Duration = Duration::from_millis(20);
+/// and for all of them.
+const SEIZED_WITHIN: Duration = Duration::from_secs(20);
+
+impl<H: Host> Shard<H> {
+    /// What some of its replicas have.
+    ///
+    /// # Errors
+    /// The shard ends meanwhile.
+    pub async fn survey(&self, asked: Survey) -> Result<Vec<Holding>> {
+        let state = self.state_groups().filter_map(|group| self.with_group(group, |one| self.holding(one)));
+        let (view, mut holdings) = (self.view(), state.collect::<Vec<_>>());
+        for some in self.partitions().chunks(AT_ONCE) {
+            let meant = some.iter().filter(|one| match asked {
+                Survey::Moving => {
+                    view.partition(one.group()).is_some_and(|(_, placed)| placed.moving.is_some())
+                }
+                Survey::Led => one.is_serving(),
+                Survey::All => true,
+            });
+            holdings.extend(meant.map(|one| Holding {
+                bytes: one.bytes(),
+                bytes_per_second: one.load.bytes_per_second(),
+                ..self.holding(&**one)
+            }));
+            self.host.yield_now().await;
+        }
+        if asked == Survey::Moving {
+            // Others delete their copies on this word: no loss of power may bring a hole back.
+            self.log.written().await;
+        }
+        if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(holdings) }
+    }
+
+    fn holding(&self, replica: &dyn Replicated<H>) -> Holding {
+        let (log, driver) = (replica.log(), replica.driver().borrow());
+        let (group, id) = (log.group(), log.state().replica.0);
+        let Some(driver) = driver.as_ref() else {
+            return Holding { group, replica: id, is_damaged: true, ..Holding::default() };
+        };
+        let fence = self.ways.borrow().get(&group).and_then(|way| way.fence(driver));
+        Holding {
+            group,
+            replica: id,
+            serves: matches!(Role::of(Some(driver), log), Role::Serves(_)),
+            is_whole: log.is_whole()
+                && !self.copies.is_writing(group)
+                && self.copies.filled.get() != (group, true),
+            applied: driver.applied_index().0,
+            last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
+            end: log.high_watermark(),
+            records_missing: log.missing().iter().map(|(from, to)| to.0 - from.0).sum(),
+            fence: fence.map(|(ticket, index)| (ticket, index.0)),
+            voters: driver
+                .conf()
+                .electorates()
+                .map(|voters| voters.iter().map(|id| id.0).collect())
+                .collect(),
+            ..Holding::default()
+        }
+    }
+
+    /// Has replicas here go on as the only voters of their groups, with what they have. See [`Driver::seize`].
+    ///
+    /// # Errors
+    /// It takes too long; it may be repeated.
+    pub async fn seize(&self, mut groups: Vec<GroupId>) -> Result<()> {
+        let until = self.host.now().plus(SEIZED_WITHIN);
+        groups.iter().for_each(|group| {
+            tracing::warn!(group = group.0, "a replica goes on alone by order: what only others had is lost")
+        });
+        self.copies.given_up.borrow_mut().extend(&groups);
+        while !groups.is_empty() && self.host.now() < until && !self.closing.get() {
+            groups.retain(|group| self.with_group(*group, |replica| self.seize_one(replica)) != Some(true));
+            self.flush();
+            self.host.sleep(STEP_EVERY).await;
+        }
+        self.copies.given_up.take();
+        groups.first().map_or(Ok(()), |group| {
+            Err(Error::new(
+                Code::Timeout,
+                format!(
+                    "group {group} does not go on yet: look at the log of node {}, and ask again",
+                    self.node
+                ),
+            ))
+        })
+    }
+
+    fn seize_one(&self, replica: &dyn Replicated<H>) -> bool {
+        let mut driver = replica.driver().borrow_mut();
+        let is_sole = !replica.log().has_holes() && driver.as_mut().is_some_and(Driver::seize);
+        driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));
+        self.mark(replica);
+        is_sole
+    }
+}

@@ -1,0 +1,220 @@
+//! Evens out partitions among bins, first by count and then by load. Each shift lowers the sum of the squares of the counts, or
+//! keeps that and lowers the one of the loads: so it ends.
+
+use super::layout::{Count, Layout};
+use super::{each, is_open};
+use crate::metadata::{Place, Places};
+use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::{NodeId, ShardId};
+use std::collections::{BTreeSet, VecDeque};
+
+/// The best of so many partitions is shifted: looking at all would take the square of their number.
+const LOOKED_AT_MAX: usize = 128;
+/// Loads are left alone while all are within so many percent of their mean,
+const TOLERATED_PERCENT: i64 = 8;
+/// and else brought to within so many: what is measured next time differs a little.
+const AIMED_PERCENT: i64 = 4;
+/// Below so many bytes a second of a bin there is no load to speak of.
+const LOAD_MIN: i64 = 64 << 10;
+/// A shift must gain one part in so many of the load that it carries.
+const GAIN_PART: i64 = 10;
+
+/// What is spread over what.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Level {
+    /// Replicas over nodes.
+    Replicas,
+    /// Leaders over nodes.
+    Leaders,
+    /// A node's replicas over its shards.
+    Cores(NodeId),
+}
+
+/// A node, or a shard.
+struct Bin {
+    place: Place,
+    parts: VecDeque<usize>,
+    load: i64,
+}
+
+struct Scales<'l, 'a> {
+    layout: &'l mut Layout<'a>,
+    level: Level,
+    bins: Vec<Bin>,
+}
+
+impl Layout<'_> {
+    pub(super) async fn even(&mut self, level: Level, pause: &impl AsyncFn()) {
+        let places: Vec<Place> = match level {
+            Level::Cores(node) => (0..self.node(node).shards).map(|shard| (node, ShardId(shard))).collect(),
+            _ => self
+                .view
+                .nodes()
+                .iter()
+                .filter(|node| is_open(node))
+                .map(|node| (node.id, ShardId(0)))
+                .collect(),
+        };
+        if places.len() < 2 {
+            return;
+        }
+        let bins = places.iter().map(|&place| Bin { place, parts: VecDeque::new(), load: 0 }).collect();
+        let mut scales = Scales { layout: self, level, bins };
+        each(scales.layout.parts.len(), pause, |part| {
+            for at in 0..scales.layout.parts[part].places.len() {
+                let (node, shard) = scales.layout.parts[part].places[at];
+                let place = match level {
+                    Level::Cores(only) if only == node => (node, shard),
+                    Level::Leaders if at == 0 => (node, ShardId(0)),
+                    Level::Replicas => (node, ShardId(0)),
+                    _ => continue,
+                };
+                places.binary_search(&place).into_iter().for_each(|bin| scales.put(part, bin));
+            }
+        })
+        .await;
+        // A shift may open the way for another one.
+        while scales.even_counts(pause).await || scales.even_loads(pause).await {}
+    }
+}
+
+impl Scales<'_, '_> {
+    fn load_of(&self, part: usize) -> i64 {
+        let part = &self.layout.parts[part];
+        // A leader also sends what it writes.
+        let times = 1 + i64::from(self.level == Level::Cores(part.places[0].0));
+        times * part.weight.unwrap_or_default().bytes_per_second.min(u32::MAX.into()) as i64
+    }
+
+    fn put(&mut self, part: usize, bin: usize) {
+        self.bins[bin].load += self.load_of(part);
+        self.bins[bin].parts.push_back(part);
+    }
+
+    /// Which of a partition's places would change, and what they would be; none where it may not go.
+    fn shifted(&self, part: usize, from: usize, to: usize) -> Option<(usize, Places)> {
+        let (layout, from, to) = (&*self.layout, self.bins[from].place, self.bins[to].place);
+        let part = &layout.parts[part];
+        let mut places = part.weight.map(|_| part.places.clone())?;
+        let index = |node| part.places.iter().position(|(other, _)| *other == node);
+        let at = index(from.0)?;
+        match self.level {
+            Level::Cores(_) => places[at] = to,
+            Level::Leaders if places.len() == REPLICAS_MAX => places.swap(0, index(to.0)?),
+            Level::Replicas if !part.is_on(to.0) => {
+                let beside = |node| layout.beside(&part.places, at, layout.node(node));
+                places[at] =
+                    layout.place_on(part, layout.node(to.0)).filter(|_| beside(to.0) <= beside(from.0))?;
+            }
+            _ => return None,
+        }
+        Some((at, places))
+    }
+
+    fn shift(&mut self, part: usize, from: usize, to: usize) {
+        let Some((_, places)) = self.shifted(part, from, to) else { return };
+        self.layout.set(part, places);
+        self.bins[from].load -= self.load_of(part);
+        self.bins[from].parts.retain(|other| *other != part);
+        self.put(part, to);
+    }
+
+    /// Shifts from the highest bins to the lowest, for as long as `shifts` finds something between two that are `apart`. Says whether
+    /// it has.
+    async fn level_off(
+        &mut self,
+        height: impl Fn(&Bin) -> i64,
+        apart: impl Fn(i64, i64) -> bool,
+        shifts: impl Fn(&mut Self, usize, usize) -> bool,
+        pause: &impl AsyncFn(),
+    ) -> bool {
+        let (mut in_vain, mut has_shifted) = (BTreeSet::new(), false);
+        loop {
+            pause().await;
+            let mut order: Vec<(i64, usize)> = self.bins.iter().map(&height).zip(0..).collect();
+            order.sort_unstable();
+            let pair = order.iter().rev().find_map(|&(high, from)| {
+                let lower = order.iter().take_while(|(low, _)| high > *low && apart(high, *low));
+                lower.map(|&(_, to)| (from, to)).find(|pair| !in_vain.contains(pair))
+            });
+            match pair {
+                None => return has_shifted,
+                Some((from, to)) if shifts(self, from, to) => has_shifted = true,
+                Some(pair) => drop(in_vain.insert(pair)),
+            }
+        }
+    }
+
+    async fn even_counts(&mut self, pause: &impl AsyncFn()) -> bool {
+        self.level_off(|bin| bin.parts.len() as i64, |high, low| high - low > 1, Self::give_one, pause).await
+    }
+
+    /// Shifts the partition that costs least, and does most for cores, loads and its topic.
+    fn give_one(&mut self, from: usize, to: usize) -> bool {
+        let (high, low, layout) = (&self.bins[from], &self.bins[to], &*self.layout);
+        let fitting = (high.load - low.load) / (high.parts.len() - low.parts.len()) as i64;
+        let grain = high.load.max(LOAD_MIN) / high.parts.len() as i64 / 2 + 1;
+        let counted = |count: Count| if self.level == Level::Leaders { count.leads } else { count.held };
+        let rank = |&number: &usize| {
+            let (part, (at, places)) = (&layout.parts[number], self.shifted(number, from, to)?);
+            let (old, new) = (part.places[at], places[at]);
+            let copies = part.copies(&places) as i64 - part.copies(&part.places) as i64;
+            let core = counted(layout.by_core.of(new)) - counted(layout.by_core.of(old));
+            let topic = counted(layout.by_topic.of((part.topic, new.0)))
+                - counted(layout.by_topic.of((part.topic, old.0)));
+            Some((
+                copies,
+                core,
+                (self.load_of(number) - fitting).abs() / grain,
+                topic,
+                part.weight?.bytes,
+                number,
+            ))
+        };
+        let Some((.., part)) = high.parts.iter().filter_map(rank).take(LOOKED_AT_MAX).min() else {
+            return false;
+        };
+        self.shift(part, from, to);
+        let parts = &mut self.bins[from].parts;
+        parts.rotate_left(LOOKED_AT_MAX % parts.len());
+        true
+    }
+
+    async fn even_loads(&mut self, pause: &impl AsyncFn()) -> bool {
+        let mean = self.bins.iter().map(|bin| bin.load).sum::<i64>() / self.bins.len() as i64;
+        let exceeds = |by: i64, percent: i64| 100 * by > percent * mean;
+        mean >= LOAD_MIN
+            && self.bins.iter().any(|bin| exceeds((bin.load - mean).abs(), TOLERATED_PERCENT))
+            && self
+                .level_off(
+                    |bin| bin.load,
+                    |high, low| exceeds((high - mean).max(mean - low), AIMED_PERCENT),
+                    Self::exchange,
+                    pause,
+                )
+                .await
+    }
+
+    /// Exchanges a busy partition for a quiet one, or for none where the counts allow it.
+    fn exchange(&mut self, from: usize, to: usize) -> bool {
+        let movable = |from: usize, to: usize| {
+            let parts = self.bins[from].parts.iter().filter(|part| self.shifted(**part, from, to).is_some());
+            parts.map(|part| (self.load_of(*part), Some(*part))).collect::<Vec<_>>()
+        };
+        let (gap, mut quiet) = (self.bins[from].load - self.bins[to].load, movable(to, from));
+        quiet.extend((self.bins[from].parts.len() > self.bins[to].parts.len()).then_some((0, None)));
+        quiet.sort_unstable();
+        let pairs = movable(from, to).into_iter().flat_map(|(load, busy)| {
+            let best = quiet.partition_point(|(other, _)| *other < load - gap / 2);
+            let near = quiet.iter().take(best + 1).skip(best.saturating_sub(1));
+            near.map(move |&(other, back)| {
+                ((load - other).min(gap - load + other), back.is_none(), busy, back)
+            })
+            .filter(move |(gain, ..)| *gain > load / GAIN_PART)
+        });
+        let Some((_, _, Some(busy), back)) = pairs.max() else { return false };
+        self.shift(busy, from, to);
+        back.into_iter().for_each(|back| self.shift(back, to, from));
+        true
+    }
+}

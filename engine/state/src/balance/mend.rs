@@ -1,0 +1,98 @@
+//! What must be, balance or not: each partition has as many replicas as it shall have, on nodes that are to keep them. A replica
+//! stays where it is until there is a better place.
+
+use super::layout::{Layout, Part};
+use super::{Objection, each, is_open, objection};
+use crate::metadata::{Node, Place, Places};
+use flumen_model::limits::REPLICAS_MAX;
+
+impl Layout<'_> {
+    pub(super) async fn mend(&mut self, pause: &impl AsyncFn()) {
+        let most = self.view.size().min(REPLICAS_MAX);
+        each(self.parts.len(), pause, |at| {
+            if self.parts[at].weight.is_some() {
+                self.set(at, self.mended(&self.parts[at], most));
+            }
+        })
+        .await;
+    }
+
+    fn objection(&self, (node, _): Place) -> Objection {
+        objection(self.node(node), &self.facts.dead)
+    }
+
+    fn mended(&self, part: &Part<'_>, most: usize) -> Places {
+        let mut places = part.places.clone();
+        let stays_alone = part.is_default && !self.facts.grows && places.len() == 1;
+        let wanted = if part.partition.is_single || stays_alone { 1 } else { most };
+        if places.len() > wanted {
+            places.sort_by_key(|place| (self.objection(*place), self.node(place.0).away));
+            places.truncate(wanted);
+        }
+        for at in 0..places.len() {
+            let against = self.objection(places[at]);
+            if against > Objection::None
+                && let Some(better) =
+                    self.best_place(part, &places, at).filter(|new| self.objection(*new) < against)
+            {
+                places[at] = better;
+            }
+        }
+        while places.len() < wanted
+            && let Some(more) = self.best_place(part, &places, places.len())
+        {
+            places.push(more);
+        }
+        if places.len() == 2 {
+            // All voters on one node, or the loss of either would stop something.
+            places.sort_by_key(|(node, _)| !self.node(*node).votes);
+        } else if self.objection(places[0]) > Objection::None {
+            let open = (0..places.len()).filter(|at| is_open(self.node(places[*at].0)));
+            let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leads);
+            // One that is dead leads nothing anyway, and gets back what it had.
+            if let Some(next) = next.filter(|_| self.objection(places[0]) != Objection::Dead) {
+                places.swap(0, next);
+            }
+        }
+        places
+    }
+
+    /// The best other node for the replica at an index.
+    fn best_place(&self, part: &Part<'_>, places: &[Place], at: usize) -> Option<Place> {
+        let is_free =
+            |node: &&Node| node.stays() && !node.away && places.iter().all(|(taken, _)| *taken != node.id);
+        let mut free: Vec<&Node> = self.view.nodes().iter().filter(is_free).collect();
+        free.sort_by_cached_key(|node| {
+            let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
+            (
+                !is_open(node),
+                self.beside(places, at, node),
+                part.partition.on(node.id).is_none(),
+                all.held,
+                own.held,
+            )
+        });
+        free.into_iter().find_map(|node| self.place_on(part, node))
+    }
+
+    /// Takes replicas out of racks that have several of a partition, where another rack has fewer.
+    pub(super) async fn spread_over_racks(&mut self, pause: &impl AsyncFn()) {
+        each(self.parts.len(), pause, |number| {
+            while let Some(places) = self.more_racks(&self.parts[number]) {
+                self.set(number, places);
+            }
+        })
+        .await;
+    }
+
+    fn more_racks(&self, part: &Part<'_>) -> Option<Places> {
+        let mut places = part.weight.map(|_| part.places.clone())?;
+        let crowd = |at: usize| {
+            (self.beside(&places, at, self.node(places[at].0)), self.by_node.of(places[at].0).held, at)
+        };
+        let (beside, _, at) = (0..places.len()).map(crowd).max().filter(|(beside, ..)| *beside > 0)?;
+        places[at] = self.best_place(part, &places, at)?;
+        let node = self.node(places[at].0);
+        (is_open(node) && self.beside(&places, at, node) < beside).then_some(places)
+    }
+}

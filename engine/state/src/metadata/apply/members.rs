@@ -1,0 +1,133 @@
+//! Nodes that join and leave, and those among them that vote. A number is given once: whoever has left never comes back.
+
+use super::{Metadata, Outcome, invalid};
+use crate::metadata::node::Node;
+use crate::metadata::reshape::{Join, Reshape};
+use flumen_model::limits::{NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
+use flumen_model::{Code, Error, NodeId, Result};
+use std::sync::Arc;
+
+impl Metadata {
+    pub(super) fn check_moves(&self) -> Result<()> {
+        match self.tables.has_moves() {
+            true => Ok(()),
+            false => Err(invalid("the cluster has not taken on moves yet: see `flumen cluster finalize`")),
+        }
+    }
+
+    pub(super) fn reshape(&mut self, reshape: &Reshape) -> Result<Outcome> {
+        self.check_moves()?;
+        match reshape {
+            Reshape::Join(join) => self.join(join),
+            Reshape::RemoveNode(node) => self.remove_node(*node),
+            Reshape::SetVoters(voters) => self.set_voters(voters),
+            Reshape::Assign(assignments) => self.assign(assignments),
+            Reshape::FinishMoves(done) => self.finish_moves(done),
+            Reshape::Discarded(replicas) => self.discarded(replicas),
+            Reshape::SetReplication(topic, factor) => self.set_replication(*topic, *factor),
+            Reshape::BeginAgain(places) => self.begin_again(places),
+            Reshape::Balance => Ok(self.ask_for_balance()),
+            Reshape::EndBalance(ticket) if self.view().balance_ticket() == Some(*ticket) => {
+                self.tables_mut().balance_ticket = 0;
+                Ok(Outcome::Reshaped)
+            }
+            Reshape::EndBalance(_) => Ok(Outcome::Unchanged),
+            Reshape::Throttle(node, side, bytes_per_second) => {
+                let mut node = self.node(*node)?.clone();
+                node.throttles[*side as usize] = *bytes_per_second;
+                Ok(self.put_node(node))
+            }
+        }
+    }
+
+    fn ask_for_balance(&mut self) -> Outcome {
+        let tables = self.tables_mut();
+        tables.balance_ticket = tables.version;
+        Outcome::Reshaped
+    }
+
+    fn join(&mut self, Join { member, peers, takes_share }: &Join) -> Result<Outcome> {
+        if !peers.is_reachable() {
+            return Err(invalid("a node names a host and a port where the others reach it"));
+        }
+        let (nodes, joined_at) = (&self.tables.nodes, Some(peers.clone()));
+        let is_there = |node: &&Node| node.peer_address() == Some(peers);
+        if let Some(known) = nodes.iter().find(|node| node.directory == member.directory) {
+            return Ok(if is_there(&known) {
+                Outcome::Unchanged
+            } else {
+                self.put_node(Node { joined_at, ..known.clone() })
+            });
+        }
+        let id = self.free_number(member.id)?;
+        self.check_directory(member)?;
+        if let Some(other) = nodes.iter().filter(is_there).find(|node| !node.away) {
+            let message =
+                format!("node {} answers at {peers}: give this one an address of its own", other.id);
+            return Err(Error::new(Code::Busy, message));
+        }
+        // Nothing is placed there before it answers.
+        self.put_node(Node { id, is_later: true, away: true, votes: false, joined_at, ..Node::born(member) });
+        Ok(if *takes_share { self.ask_for_balance() } else { Outcome::Reshaped })
+    }
+
+    /// The number that is asked for, or for 0 the next one.
+    fn free_number(&self, asked: NodeId) -> Result<NodeId> {
+        let given =
+            || self.tables.nodes.iter().map(|node| node.id).chain(self.tables.removed.iter().copied());
+        if given().any(|number| number == asked) {
+            return Err(invalid(format!(
+                "another directory is or was node {asked}, and no number is given twice: leave --node out, and this one gets a new one"
+            )));
+        }
+        let number =
+            if asked.0 == 0 { given().max().unwrap_or_default().0.saturating_add(1) } else { asked.0 };
+        if self.tables.nodes.len() >= NODES_MAX || number > NODE_NUMBER_MAX {
+            let message = format!(
+                "a cluster has at most {NODES_MAX} nodes, numbered up to {NODE_NUMBER_MAX}: remove one, or name a lower number with --node"
+            );
+            return Err(Error::new(Code::LimitReached, message));
+        }
+        Ok(NodeId(number))
+    }
+
+    fn remove_node(&mut self, id: NodeId) -> Result<Outcome> {
+        let view = self.view();
+        if view.is_removed(id) {
+            return Ok(Outcome::Unchanged);
+        }
+        let node = self.node(id)?;
+        if node.stays() || node.votes || view.partitions().any(|partition| partition.on(id).is_some()) {
+            return Err(invalid(format!(
+                "node {id} is still needed: `flumen cluster remove {id}` empties it first"
+            )));
+        }
+        self.edit(&self.stored_on(id), |partition, (), _| {
+            partition.retired.retain(|replica| replica.node != id);
+            Ok(())
+        })?;
+        self.forget_purges(id);
+        let tables = self.tables_mut();
+        Arc::make_mut(&mut tables.nodes).retain(|node| node.id != id);
+        let removed = Arc::make_mut(&mut tables.removed);
+        removed.insert(removed.partition_point(|other| *other < id), id);
+        Ok(Outcome::Reshaped)
+    }
+
+    fn set_voters(&mut self, voters: &[NodeId]) -> Result<Outcome> {
+        let nodes = &self.tables.nodes;
+        let known = nodes.iter().filter(|node| voters.contains(&node.id)).count();
+        if known != voters.len() || ![1, REPLICAS_MAX].contains(&known) {
+            return Err(invalid(
+                "one node of the cluster votes, or three: two would stop when either is lost",
+            ));
+        }
+        if nodes.iter().all(|node| node.votes == voters.contains(&node.id)) {
+            return Ok(Outcome::Unchanged);
+        }
+        let tables = self.tables_mut();
+        Arc::make_mut(&mut tables.nodes).iter_mut().for_each(|node| node.votes = voters.contains(&node.id));
+        tables.voters_ticket = tables.version;
+        Ok(Outcome::Reshaped)
+    }
+}

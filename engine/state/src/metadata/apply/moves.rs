@@ -1,0 +1,171 @@
+//! Partitions that go to other replicas. An aim only ever adds replicas; those that leave are retired when it is reached, and
+//! forgotten when their files are gone. So an aim may be changed or taken back at any moment.
+
+use super::replace::begin_again;
+use super::{Metadata, Outcome, ids_used_up};
+use crate::metadata::factor::ReplicationFactor;
+use crate::metadata::reshape::Assignment;
+use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
+use crate::metadata::view::MetadataView;
+use flumen_model::limits::{MOVING_REPLICAS_MAX, REPLICAS_MAX};
+use flumen_model::{Code, Error, GroupId, Result, TopicId};
+use flumen_replication::ReplicaId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a change of partitions may give out.
+pub(super) struct Giver {
+    next_replica: u64,
+    /// Names the aims that it sets.
+    pub(super) ticket: u64,
+}
+
+impl Giver {
+    pub(super) fn replica(&mut self, (node, shard): Place) -> Result<Replica> {
+        let id = ReplicaId(self.next_replica);
+        self.next_replica = id.0.checked_add(1).ok_or_else(ids_used_up)?;
+        Ok(Replica { id, node, shard })
+    }
+}
+
+impl MetadataView {
+    /// Whether a partition can have its replicas there.
+    ///
+    /// # Errors
+    /// [`Code::InvalidReplication`], with the reason.
+    pub fn check_places(&self, partition: &Partition, places: &[Place]) -> Result<()> {
+        let refused = |why: String| Err(Error::new(Code::InvalidReplication, why));
+        if !(1..=REPLICAS_MAX).contains(&places.len()) {
+            return refused(format!(
+                "a partition has 1 to {REPLICAS_MAX} replicas, and not {}",
+                places.len()
+            ));
+        }
+        for (at, &(id, shard)) in places.iter().enumerate() {
+            let Some(node) = self.node(id) else {
+                return refused(format!("there is no node {id}: see `flumen cluster status`"));
+            };
+            if places[..at].iter().any(|(other, _)| *other == id) {
+                return refused(format!("node {id} is named twice: each replica needs another one"));
+            }
+            if shard.0 >= node.shards {
+                return refused(format!(
+                    "node {id} has the shards 0 to {}, and no shard {shard}",
+                    node.shards - 1
+                ));
+            }
+            if !node.stays() && partition.at((id, shard)).is_none() {
+                return refused(format!("node {id} is leaving the cluster: name another one"));
+            }
+        }
+        let new = places.iter().filter(|place| partition.at(**place).is_none()).count();
+        if partition.replicas.len() + new > MOVING_REPLICAS_MAX {
+            return refused(
+                "the partition has changed its aim too often: let it arrive, or cancel its move".to_owned(),
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Metadata {
+    /// Changes partitions, all or none. Those that were deleted meanwhile are passed over.
+    pub(super) fn edit<T>(
+        &mut self,
+        changes: &[(GroupId, T)],
+        change: impl Fn(&mut Partition, &T, &mut Giver) -> Result<()>,
+    ) -> Result<Outcome> {
+        let view = self.view();
+        let mut giver = Giver { next_replica: self.next_replica, ticket: view.version() + 1 };
+        let mut topics: BTreeMap<TopicId, (&Topic, Topic)> = BTreeMap::new();
+        for (group, how) in changes {
+            let Some((old, partition)) = view.partition(*group) else { continue };
+            let (_, new) = topics.entry(old.id).or_insert_with(|| (old, Topic::clone(old)));
+            change(&mut new.partitions[partition.number.0 as usize], how, &mut giver)?;
+        }
+        self.next_replica = giver.next_replica;
+        let mut outcome = Outcome::Unchanged;
+        for (old, mut new) in topics.into_values().filter(|(old, new)| *old != new) {
+            let changed = old.partitions.iter().zip(&new.partitions).filter(|(old, new)| old != new);
+            changed.for_each(|(old, new)| self.loads.exchange(old, new));
+            // Kafka's tools change a topic's factor partition by partition.
+            let was_single = old.replication.is_single();
+            if new.partitions.iter().all(|partition| partition.is_single != was_single) {
+                new.replication = ReplicationFactor::Asked(if was_single { REPLICAS_MAX as u16 } else { 1 });
+            }
+            self.tables_mut().put(Arc::new(new));
+            outcome = Outcome::Reshaped;
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn assign(&mut self, assignments: &[(GroupId, Assignment)]) -> Result<Outcome> {
+        let view = self.view();
+        self.edit(assignments, |partition, Assignment { places, is_single }, giver| {
+            view.check_places(partition, places)?;
+            aim(partition, places, giver)?;
+            partition.is_single = is_single.unwrap_or(partition.is_single);
+            Ok(())
+        })
+    }
+
+    pub(super) fn finish_moves(&mut self, done: &[(GroupId, u64)]) -> Result<Outcome> {
+        self.edit(done, |partition, ticket, _| {
+            if let Some(moving) = partition.moving.take_if(|moving| moving.ticket == *ticket) {
+                partition.retired.extend(partition.replicas.drain(moving.wanted..));
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn discarded(&mut self, replicas: &[(GroupId, ReplicaId)]) -> Result<Outcome> {
+        self.edit(replicas, |partition, id, _| {
+            partition.retired.retain(|replica| replica.id != *id);
+            Ok(())
+        })
+    }
+
+    pub(super) fn set_replication(&mut self, id: TopicId, replication: ReplicationFactor) -> Result<Outcome> {
+        replication.check(self.tables.size())?;
+        let mut topic = Topic { replication, ..Topic::clone(self.topic(id)?) };
+        topic.partitions.iter_mut().for_each(|partition| partition.is_single = replication.is_single());
+        Ok(if **self.topic(id)? == topic { Outcome::Unchanged } else { self.put(topic) })
+    }
+
+    pub(super) fn begin_again(&mut self, places: &[(GroupId, Place)]) -> Result<Outcome> {
+        let view = self.view();
+        self.edit(places, |partition, place, giver| {
+            view.check_places(partition, &[*place])?;
+            partition.retired.extend(partition.replicas.drain(..));
+            partition.retired.retain(|replica| replica.place() != *place);
+            partition.replicas.push(giver.replica(*place)?);
+            begin_again(partition);
+            Ok(())
+        })
+    }
+}
+
+/// Has a partition want its replicas there. Another order of the same voters is no move: only another one shall lead.
+fn aim(partition: &mut Partition, places: &[Place], giver: &mut Giver) -> Result<()> {
+    let old = partition.places();
+    let is_same = old.len() == places.len()
+        && places.iter().all(|place| old.contains(place))
+        && (places.len() == REPLICAS_MAX || places[0] == old[0]);
+    let replica =
+        |place: &Place| partition.at(*place).map_or_else(|| giver.replica(*place), |known| Ok(*known));
+    let mut replicas: Replicas = places.iter().map(replica).collect::<Result<_>>()?;
+    let is_elsewhere = |replica: &Replica| !places.contains(&replica.place());
+    replicas.extend(partition.replicas.iter().copied().filter(is_elsewhere));
+    partition.replicas = replicas;
+    // A new replica makes way for itself.
+    partition.retired.retain(is_elsewhere);
+    if !is_same {
+        let (before, was_single) = partition
+            .moving
+            .take()
+            .map_or((old, partition.is_single), |moving| (moving.before, moving.was_single));
+        partition.moving =
+            Some(Box::new(Move { ticket: giver.ticket, wanted: places.len(), before, was_single }));
+    }
+    Ok(())
+}

@@ -1,0 +1,169 @@
+//! The commands that change who the nodes are and where partitions lie, as values and as bytes. All need the feature of moves.
+//! Layouts: `FORMAT.md` beside the crate.
+
+use super::command::Command;
+use super::factor::ReplicationFactor;
+use super::flat::{Reader, put_list};
+use super::node::{Address, Member, Side, put_member, read_flag, read_member};
+use super::topic::{Place, Places};
+use bytes::{BufMut, BytesMut};
+use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId};
+use flumen_replication::ReplicaId;
+
+/// One of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reshape {
+    /// A directory becomes a node; one that is a node already says where it is now.
+    Join(Join),
+    /// A node that is leaving, has nothing and does not vote is gone.
+    RemoveNode(NodeId),
+    /// These shall vote in the state groups.
+    SetVoters(Vec<NodeId>),
+    /// Partitions shall lie there.
+    Assign(Vec<(GroupId, Assignment)>),
+    /// Partitions have reached the aims of these tickets: their other replicas are retired.
+    FinishMoves(Vec<(GroupId, u64)>),
+    /// The files of retired replicas are gone.
+    Discarded(Vec<(GroupId, ReplicaId)>),
+    /// A topic shall have so many replicas.
+    SetReplication(TopicId, ReplicationFactor),
+    /// Partitions of which nothing is left begin again there, without records.
+    BeginAgain(Vec<(GroupId, Place)>),
+    /// Replicas and leaders shall be spread evenly, once.
+    Balance,
+    /// The balance of this ticket is done, or given up.
+    EndBalance(u64),
+    /// Moves may take so many bytes a second of a node; 0 takes that back.
+    Throttle(NodeId, Side, u64),
+}
+
+/// Who wants to be a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Join {
+    /// Its directory, with the number that it wants or 0.
+    pub member: Member,
+    /// Where the others reach it.
+    pub peers: Address,
+    /// Whether a balance follows.
+    pub takes_share: bool,
+}
+
+/// Where a partition shall lie.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// Its replicas.
+    pub places: Places,
+    /// Whether one replica is asked for from now on; none leaves that as it is.
+    pub is_single: Option<bool>,
+}
+
+impl From<Reshape> for Command {
+    fn from(reshape: Reshape) -> Command {
+        Command::Reshape(reshape)
+    }
+}
+
+impl Reshape {
+    pub(super) fn kind(&self) -> u16 {
+        match self {
+            Reshape::Join(_) => 15,
+            Reshape::RemoveNode(_) => 16,
+            Reshape::SetVoters(_) => 17,
+            Reshape::Assign(_) => 18,
+            Reshape::FinishMoves(_) => 19,
+            Reshape::Discarded(_) => 20,
+            Reshape::SetReplication(..) => 21,
+            Reshape::BeginAgain(_) => 22,
+            Reshape::Balance => 23,
+            Reshape::EndBalance(_) => 24,
+            Reshape::Throttle(..) => 25,
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        match self {
+            Reshape::Join(Join { member, peers, takes_share }) => {
+                put_member(out, member);
+                peers.put(out);
+                out.put_u8((*takes_share).into());
+            }
+            Reshape::RemoveNode(node) => out.put_u32_le(node.0),
+            Reshape::SetVoters(voters) => put_list(out, voters, |out, node| out.put_u32_le(node.0)),
+            Reshape::Assign(assignments) => put_groups(out, assignments, |out, assignment| {
+                put_list(out, &assignment.places, put_place);
+                out.put_u8(assignment.is_single.map_or(2, u8::from));
+            }),
+            Reshape::FinishMoves(done) => put_groups(out, done, |out, ticket| out.put_u64_le(*ticket)),
+            Reshape::Discarded(replicas) => put_groups(out, replicas, |out, id| out.put_u64_le(id.0)),
+            Reshape::SetReplication(topic, factor) => {
+                out.put_slice(topic.0.as_bytes());
+                out.put_u16_le(factor.number());
+            }
+            Reshape::BeginAgain(places) => put_groups(out, places, put_place),
+            Reshape::Balance => {}
+            Reshape::EndBalance(ticket) => out.put_u64_le(*ticket),
+            Reshape::Throttle(node, side, bytes_per_second) => {
+                out.put_u32_le(node.0);
+                out.put_u8(*side as u8);
+                out.put_u64_le(*bytes_per_second);
+            }
+        }
+    }
+
+    /// What follows the head of version 1 of a kind.
+    pub(super) fn read(reader: &mut Reader<'_>, kind: u16) -> Result<Reshape> {
+        Ok(match kind {
+            15 => Reshape::Join(Join {
+                member: read_member(reader)?,
+                peers: Address::read(reader)?,
+                takes_share: read_flag(reader)?,
+            }),
+            16 => Reshape::RemoveNode(NodeId(reader.u32()?)),
+            17 => Reshape::SetVoters(reader.list(|reader| reader.u32().map(NodeId))?),
+            18 => Reshape::Assign(read_groups(reader, read_assignment)?),
+            19 => Reshape::FinishMoves(read_groups(reader, |reader| reader.u64())?),
+            20 => Reshape::Discarded(read_groups(reader, |reader| reader.u64().map(ReplicaId))?),
+            21 => Reshape::SetReplication(reader.topic_id()?, ReplicationFactor::from_number(reader.u16()?)),
+            22 => Reshape::BeginAgain(read_groups(reader, read_place)?),
+            23 => Reshape::Balance,
+            24 => Reshape::EndBalance(reader.u64()?),
+            25 => {
+                let (node, follows) = (NodeId(reader.u32()?), read_flag(reader)?);
+                Reshape::Throttle(node, if follows { Side::Follower } else { Side::Leader }, reader.u64()?)
+            }
+            _ => return Err(reader.unsupported(kind, 1)),
+        })
+    }
+}
+
+fn put_groups<T>(out: &mut BytesMut, groups: &[(GroupId, T)], put: impl Fn(&mut BytesMut, &T)) {
+    put_list(out, groups, |out, (group, item)| {
+        out.put_u64_le(group.0);
+        put(out, item);
+    });
+}
+
+fn read_groups<T>(
+    reader: &mut Reader<'_>,
+    read: impl Fn(&mut Reader<'_>) -> Result<T>,
+) -> Result<Vec<(GroupId, T)>> {
+    reader.list(|reader| Ok((GroupId(reader.u64()?), read(reader)?)))
+}
+
+fn read_assignment(reader: &mut Reader<'_>) -> Result<Assignment> {
+    let places = reader.list(read_place)?;
+    let is_single = [Some(false), Some(true), None].get(usize::from(reader.u8()?)).copied();
+    Ok(Assignment {
+        places,
+        is_single: is_single.ok_or_else(|| reader.malformed("a wish for one replica is 0, 1 or 2"))?,
+    })
+}
+
+pub(super) fn put_place(out: &mut BytesMut, (node, shard): &Place) {
+    out.put_u32_le(node.0);
+    out.put_u16_le(shard.0);
+}
+
+pub(super) fn read_place(reader: &mut Reader<'_>) -> Result<Place> {
+    Ok((NodeId(reader.u32()?), ShardId(reader.u16()?)))
+}

@@ -1,0 +1,183 @@
+//! Nodes that join and leave, and partitions that move: what is kept until when, and what is refused.
+
+use super::cluster::{address, member};
+use super::*;
+use proptest::prelude::*;
+
+pub(super) fn join(machine: u32, number: u32, shards: u16) -> Reshape {
+    let member = Member { id: NodeId(number), ..member(machine, shards) };
+    Reshape::Join(Join { member, peers: address("new", machine as u16), takes_share: true })
+}
+
+fn assign(group: GroupId, nodes: &[u32]) -> Reshape {
+    let places = nodes.iter().map(|node| (NodeId(*node), ShardId(0))).collect();
+    Reshape::Assign(vec![(group, Assignment { places, is_single: Some(nodes.len() == 1) })])
+}
+
+fn nodes(replicas: &[Replica]) -> Vec<u32> {
+    replicas.iter().map(|replica| replica.node.0).collect()
+}
+
+pub(super) fn set(node: u32, state: NodeState) -> Command {
+    Command::SetNodeState { node: NodeId(node), state }
+}
+
+impl Group {
+    pub(super) fn with_moves(nodes: u32, shards: u16) -> Group {
+        let mut group = Group::cluster(nodes, shards);
+        group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
+        group
+    }
+
+    /// Five nodes, and a partition on the first three.
+    fn with_partition() -> (Group, GroupId) {
+        let mut group = Group::with_moves(3, 1);
+        let id = group.create("orders", 1).partitions[0].group;
+        for reshape in [assign(id, &[1, 2, 3]), join(4, 0, 1), join(5, 0, 1)] {
+            group.run(reshape.into());
+        }
+        (group, id)
+    }
+
+    fn partition(&self, id: GroupId) -> Partition {
+        self.machine.view().partition(id).expect("it is there").1.clone()
+    }
+
+    /// What ends the moves that are under way now.
+    pub(super) fn finish(&self) -> Command {
+        let view = self.machine.view();
+        Reshape::FinishMoves(
+            view.partitions().filter_map(|one| Some((one.group, one.moving.as_ref()?.ticket))).collect(),
+        )
+        .into()
+    }
+}
+
+#[test]
+fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
+    let (mut group, id) = Group::with_partition();
+    assert_eq!(group.partition(id).moving, None, "another leader is no move");
+    group.run(assign(id, &[4, 2, 3]).into());
+    let late = group.finish();
+    group.run(assign(id, &[5, 1, 3]).into());
+    assert_eq!(group.run(late), Outcome::Unchanged);
+    assert_eq!(nodes(&group.partition(id).replicas), [5, 1, 3, 4, 2]);
+    group.run(group.finish());
+    let Partition { replicas, retired, .. } = group.partition(id);
+    assert_eq!((nodes(&replicas), nodes(&retired)), (vec![5, 1, 3], vec![4, 2]));
+
+    // Back before its files are gone: the word that they are must not be taken for the next one's.
+    group.run(assign(id, &[2, 1, 3]).into());
+    assert!(group.partition(id).replicas[0].id > retired[1].id);
+    group.run(assign(id, &[5, 1, 3]).into());
+    group.run(group.finish());
+    group.run(Reshape::Discarded(retired.iter().map(|replica| (id, replica.id)).collect()).into());
+    assert_eq!(nodes(&group.partition(id).retired), [2]);
+}
+
+#[test]
+fn a_topic_that_is_deleted_on_its_way_is_purged_wherever_it_was() {
+    let (mut group, id) = Group::with_partition();
+    group.run(assign(id, &[4, 2, 3]).into());
+    group.run(group.finish());
+    group.run(assign(id, &[4, 5, 3]).into());
+    let (late, topic) = (group.finish(), group.machine.view().home(id).expect("it is there").topic);
+    group.run(Command::DeleteTopic { topic });
+    assert_eq!(group.run(late), Outcome::Unchanged);
+    assert!((1..=5).all(|node| group.machine.view().unpurged_of(NodeId(node), ShardId(0)).count() == 1));
+}
+
+#[test]
+fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_again() {
+    let (mut group, id) = Group::with_partition();
+    let remove = || Reshape::RemoveNode(NodeId(3)).into();
+    group.run(set(3, NodeState::Leaving));
+    group.run(assign(id, &[1, 2, 4]).into());
+    group.run(Reshape::SetVoters([1, 2, 4].map(NodeId).into()).into());
+    assert!(group.refused(remove()).message.contains("still needed"));
+    group.run(group.finish());
+    assert!(group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
+    assert_eq!((group.run(remove()), group.run(remove())), (Outcome::Reshaped, Outcome::Unchanged));
+    for taken in [3, 4] {
+        assert!(group.refused(join(9, taken, 1).into()).message.contains("no number is given twice"));
+    }
+    assert_eq!(
+        (group.run(join(9, 0, 1).into()), group.run(join(9, 0, 1).into())),
+        (Outcome::Reshaped, Outcome::Unchanged)
+    );
+    assert!(group.machine.view().nodes().iter().map(|node| node.id.0).eq([1, 2, 4, 5, 6]));
+    assert!(
+        group
+            .refused(Reshape::SetVoters([1, 2].map(NodeId).into()).into())
+            .message
+            .contains("two would stop")
+    );
+}
+
+#[test]
+fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
+    let mut group = Group::cluster(3, 1);
+    for command in [join(4, 0, 1).into(), Reshape::Balance.into(), set(1, NodeState::Leaving)] {
+        assert!(group.refused(command).message.contains("finalize"));
+    }
+}
+
+#[test]
+fn the_bytes_of_moves_never_change() {
+    let (mut group, id) = Group::with_partition();
+    let topic = group.machine.view().home(id).expect("it is there").topic;
+    let commands = [
+        join(6, 300, 2),
+        Reshape::SetVoters(vec![NodeId(2)]),
+        assign(id, &[4]),
+        Reshape::FinishMoves(vec![(id, 7)]),
+        Reshape::BeginAgain(vec![(id, (NodeId(2), ShardId(0)))]),
+        Reshape::Discarded(vec![(id, ReplicaId(19))]),
+        Reshape::SetReplication(topic, ReplicationFactor::Asked(3)),
+        assign(id, &[2, 3, 4]),
+        Reshape::Balance,
+        Reshape::EndBalance(1),
+        Reshape::Throttle(NodeId(1), Side::Follower, 9),
+        Reshape::RemoveNode(NodeId(5)),
+    ]
+    .map(Command::from);
+    group.run(set(5, NodeState::Lost));
+    commands.iter().for_each(|command| drop(group.run(command.clone())));
+    let all = commands.iter().map(Command::encode).chain([group.machine.snapshot()]);
+    let lines: String = all.map(|bytes| format!("{bytes:x}\n")).collect();
+    assert_eq!(lines, include_str!("moves.hex"));
+}
+
+proptest! {
+    #[test]
+    fn a_restart_changes_nothing_whatever_is_under_way(
+        steps in prop::collection::vec((0..11_u8, 1..8_u32, prop::collection::vec((1..7_u32, 0..2_u16), 1..4)), 1..80),
+    ) {
+        let mut group = Group::with_moves(3, 2);
+        for (turn, (kind, node, places)) in (10..).zip(steps) {
+            let places: Places = places.into_iter().map(|(node, shard)| (NodeId(node), ShardId(shard))).collect();
+            let _ = group.apply(drawn(&group, (turn, kind, node), places));
+            let restored = Metadata::restore(&group.machine.snapshot()).expect("its own bytes");
+            prop_assert_eq!(restored.snapshot(), group.machine.snapshot());
+            prop_assert_eq!(&restored.loads, &group.machine.loads);
+        }
+    }
+}
+
+fn drawn(group: &Group, (turn, kind, node): (u32, u8, u32), places: Places) -> Command {
+    let view = group.machine.view();
+    let Some(topic) = view.topics().next() else {
+        return Command::CreateTopic(create(&format!("t{turn}"), 2));
+    };
+    let id = topic.partitions[node as usize % 2].group;
+    match kind {
+        0 => join(turn, 0, 2).into(),
+        1 => set(node, [NodeState::Active, NodeState::Leaving, NodeState::Lost][places.len() - 1]),
+        2 => Reshape::RemoveNode(NodeId(node)).into(),
+        3 => group.finish(),
+        4 => Reshape::BeginAgain(vec![(id, places[0])]).into(),
+        5 => Command::ReplaceNode(Member { id: NodeId(node), ..member(turn, 1) }),
+        6 if node == 1 => Command::DeleteTopic { topic: topic.id },
+        _ => Reshape::Assign(vec![(id, Assignment { is_single: Some(places.len() == 1), places })]).into(),
+    }
+}

@@ -1,0 +1,203 @@
+//! Plans carried out on the metadata: how even they leave a cluster, how little they move, and that they end.
+
+use super::cluster::announcement;
+use super::moves::{join, set};
+use super::*;
+use crate::balance::{Facts, Step, Weight, plan, voters};
+use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Few partitions are a hundred times as busy as most; each look finds them up to a twentieth off.
+fn load(group: GroupId, look: u64) -> u64 {
+    let drawn = |salt: u64| {
+        (group.0 * 31 + salt)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(23)
+            .wrapping_mul(0xd6e8_feb8_6659_fd93)
+            >> 40
+    };
+    10_000_000 / (1 + drawn(0) % 100) * (95 + drawn(1 + look) % 11) / 100
+}
+
+impl Group {
+    fn fill(&mut self, topics: u32, partitions: u32) {
+        for topic in 0..topics {
+            self.run(Command::CreateTopic(CreateTopic {
+                partitions_per_shard_max: 10_000,
+                ..create(&format!("t{topic}"), partitions)
+            }));
+        }
+    }
+
+    fn let_join(&mut self, node: u32, shards: u16) {
+        self.run(join(node, node, shards).into());
+        self.run(Command::SetAway { node: NodeId(node), away: false });
+    }
+
+    fn put_in_rack(&mut self, node: u32, rack: u32) {
+        self.run(Command::Announce(Announcement { rack: rack.to_string(), ..announcement(node) }));
+    }
+
+    /// Each partition has one byte, and the load of a `look` or none.
+    fn facts(&self, balances: bool, look: Option<u64>) -> Facts {
+        let weight =
+            |group| (group, Weight { bytes: 1, bytes_per_second: look.map_or(0, |look| load(group, look)) });
+        let led = self.machine.view().partitions().map(|one| weight(one.group)).collect();
+        Facts { led: Some(led), dead: BTreeSet::new(), grows: true, balances, per_shard_max: 10_000 }
+    }
+
+    fn begin(&mut self, facts: &Facts) -> Vec<Step> {
+        self.run(Reshape::SetVoters(voters(&self.machine.view(), &facts.dead)).into());
+        let steps = futures_lite::future::block_on(plan(&self.machine.view(), facts, &async || ()));
+        self.run(
+            Reshape::Assign(
+                steps
+                    .iter()
+                    .map(|step| (step.group, Assignment { places: step.to.clone(), is_single: None }))
+                    .collect(),
+            )
+            .into(),
+        );
+        steps
+    }
+
+    /// Gives the replicas that were copied.
+    fn carry_out(&mut self, facts: &Facts) -> u64 {
+        let steps = self.begin(facts);
+        self.run(self.finish());
+        steps.iter().map(|step| step.bytes).sum()
+    }
+
+    /// Count and load of the first so many replicas of all partitions, by something.
+    fn sums<K: Ord>(&self, first: usize, by: impl Fn(&Replica) -> K) -> Vec<(u64, u64)> {
+        let mut sums: BTreeMap<K, (u64, u64)> = BTreeMap::new();
+        for partition in self.machine.view().partitions() {
+            for replica in partition.replicas.iter().take(first) {
+                let sum = sums.entry(by(replica)).or_default();
+                *sum = (sum.0 + 1, sum.1 + load(partition.group, 0));
+            }
+        }
+        sums.into_values().collect()
+    }
+
+    fn held(&self) -> Vec<u64> {
+        self.sums(3, |replica| replica.node).into_iter().map(|(count, _)| count).collect()
+    }
+}
+
+fn is_within_one(sums: &[(u64, u64)]) -> bool {
+    sums.iter().all(|(one, _)| sums.iter().all(|(other, _)| one.abs_diff(*other) <= 1))
+}
+
+#[test]
+fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay_there() {
+    let mut group = Group::with_moves(3, 4);
+    group.fill(10, 100);
+    for nodes in 4..=8 {
+        group.let_join(nodes, 4);
+        let copied = group.carry_out(&group.facts(true, Some(0)));
+        let share = 3000 / u64::from(nodes);
+        assert!((share..=share + share / 10).contains(&copied), "{copied} are copied for a share of {share}");
+        for sums in [group.sums(3, |one| one.node), group.sums(1, |one| one.node)] {
+            let mean = sums.iter().map(|(_, load)| load).sum::<u64>() / u64::from(nodes);
+            assert!(
+                is_within_one(&sums) && sums.iter().all(|(_, load)| load.abs_diff(mean) <= mean / 10),
+                "{sums:?}"
+            );
+        }
+        assert!(group.sums(3, Replica::place).chunks(4).all(is_within_one));
+        for look in 0..5 {
+            assert_eq!(group.begin(&group.facts(true, Some(look))), [], "{nodes} nodes, look {look}");
+        }
+    }
+}
+
+#[test]
+fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the_plan_is_made_twice() {
+    let mut group = Group::with_moves(3, 2);
+    group.fill(4, 30);
+    (4..=6).for_each(|node| group.let_join(node, 2));
+    assert_eq!(group.begin(&group.facts(false, None)), [], "nobody has asked");
+    assert_eq!(group.begin(&group.facts(true, None)).iter().map(|step| step.bytes).sum::<u64>(), 180);
+    assert_eq!(group.carry_out(&group.facts(true, None)), 0, "what is on its way counts");
+    assert_eq!(group.held(), [60; 6]);
+}
+
+#[test]
+fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
+    let mut group = Group::with_moves(3, 1);
+    group.fill(1, 60);
+    group.let_join(4, 1);
+    (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
+    assert_eq!(group.carry_out(&group.facts(true, None)), 30);
+    assert_eq!(group.held(), [60, 60, 30, 30]);
+    group.create("new", 2);
+    assert_eq!(group.held()[..2], [62, 62]);
+}
+
+#[test]
+fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
+    let mut group = Group::with_moves(4, 1);
+    (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
+    group.fill(1, 20);
+    group.run(Command::SetAway { node: NodeId(1), away: true });
+    assert_eq!(group.carry_out(&group.facts(false, None)), 0, "it may be back in a moment");
+    let dead = Facts { dead: [NodeId(1)].into(), ..group.facts(false, None) };
+    assert_eq!(
+        group.carry_out(&Facts { led: Some(BTreeMap::new()), ..dead.clone() }),
+        0,
+        "nothing moves without a leader"
+    );
+    assert_eq!((group.carry_out(&dead), group.held()), (20, vec![20; 3]));
+    assert_eq!(voters(&group.machine.view(), &dead.dead), [2, 3, 4].map(NodeId));
+    group.run(Command::SetAway { node: NodeId(1), away: false });
+    assert_eq!((group.carry_out(&group.facts(true, None)), group.held()), (20, vec![20, 20, 10, 10]));
+}
+
+#[test]
+fn one_voter_becomes_three_and_three_one_and_never_two() {
+    let mut group = Group::with_moves(1, 1);
+    group.fill(1, 6);
+    let voting = |group: &mut Group| {
+        group.carry_out(&group.facts(true, None));
+        let view = group.machine.view();
+        let of_partitions: BTreeSet<_> =
+            view.partitions().flat_map(Partition::voters).map(|one| one.node).collect();
+        assert!(view.nodes().iter().all(|node| node.votes == of_partitions.contains(&node.id)));
+        (of_partitions.len(), group.held())
+    };
+    group.let_join(2, 1);
+    assert_eq!(group.begin(&Facts { grows: false, ..group.facts(false, None) }), []);
+    assert_eq!(voting(&mut group), (1, vec![6, 6]));
+    group.let_join(3, 1);
+    assert_eq!(voting(&mut group), (3, vec![6, 6, 6]));
+    group.run(set(1, NodeState::Draining));
+    assert_eq!(voting(&mut group), (3, vec![6, 6, 6]), "a drain costs no replica");
+    assert_eq!(group.sums(1, |one| one.node).len(), 2, "it leads nothing");
+    group.run(set(1, NodeState::Leaving));
+    assert_eq!(voting(&mut group), (1, vec![6, 6]));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    #[test]
+    fn whatever_the_nodes_are_a_plan_is_taken_and_leaves_nothing_that_must_be_done(
+        partitions in 1..60_u32,
+        nodes in prop::collection::vec((1..4_u16, 0..4_u32, 0..6_usize), 3..9),
+        look in prop::option::of(0..1_u64),
+    ) {
+        let mut group = Group::with_moves(3, 2);
+        group.fill(1, partitions);
+        for (node, (shards, rack, state)) in (1..).zip(nodes) {
+            group.let_join(node, shards);
+            group.put_in_rack(node, rack);
+            let state = [NodeState::Draining, NodeState::Leaving].get(state).copied().unwrap_or_default();
+            let _ = group.apply(set(node, state));
+        }
+        group.carry_out(&group.facts(true, look));
+        prop_assert_eq!(group.begin(&group.facts(false, look)), []);
+        let view = group.machine.view();
+        let stays = |replica: &&Replica| view.node(replica.node).is_some_and(Node::stays);
+        prop_assert!(view.partitions().all(|one| one.replicas.iter().filter(stays).count() == view.size().min(3)));
+    }
+}

@@ -1,0 +1,226 @@
+//! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
+
+use super::Desk;
+use crate::moves::{Elect, Reassign, Seize};
+use crate::steward::AT_ONCE;
+use flumen_engine::metadata::{
+    Assignment, Command, Metadata, MetadataView, NodeState, Partition, Place, ReplicationFactor, Reshape,
+};
+use flumen_io::Host;
+use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
+use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often it is looked whether the steward has seen an order.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// So many times.
+const LOOKS: usize = 500;
+
+impl<H: Host> Desk<H> {
+    pub(crate) async fn survey(self: Rc<Self>, asked: Survey) -> Result<Vec<Holding>> {
+        self.shard.survey(asked).await
+    }
+
+    pub(crate) async fn elect(self: Rc<Self>, asked: Elect) -> Result<Vec<Result<()>>> {
+        Ok(self.shard.elect(&asked.0).await)
+    }
+
+    pub(crate) async fn seize(self: Rc<Self>, asked: Seize) -> Result<()> {
+        self.shard.seize(asked.0).await
+    }
+
+    pub(crate) async fn order(self: Rc<Self>, order: Order) -> Result<Progress> {
+        let view = self.newest()?;
+        if !view.is_cluster() {
+            return Err(invalid(
+                "this node is alone: start it with --peer, and others with --join".to_owned(),
+            ));
+        }
+        if order != Order::Look {
+            tracing::info!(?order, "the cluster has an order");
+        }
+        match order {
+            Order::Finalize => self.shard.finalize_all().await?,
+            Order::Move(group, to) => self
+                .clone()
+                .reassign(Reassign(vec![(group, to)]))
+                .await?
+                .into_iter()
+                .collect::<Result<()>>()?,
+            order => {
+                for command in self.commands(&view, order)? {
+                    self.reshape(&command).await?;
+                }
+            }
+        }
+        self.progress().await
+    }
+
+    /// Commits what needs moves. What would be refused turns nothing on.
+    pub(super) async fn reshape(&self, command: &Command) -> Result<()> {
+        self.shard.control_or_refuse()?.metadata.read(|metadata| metadata.rehearse_with_moves(command))??;
+        self.shard.take_on_moves().await?;
+        self.shard.command(command).await.map(drop)
+    }
+
+    fn newest(&self) -> Result<MetadataView> {
+        self.shard.control_or_refuse()?.metadata.read(Metadata::view)
+    }
+
+    fn commands(&self, view: &MetadataView, order: Order) -> Result<Vec<Command>> {
+        let set = |node, state| Command::SetNodeState { node, state };
+        let state = |node| view.node(node).map(|node| node.state);
+        Ok(match order {
+            Order::Look | Order::Finalize | Order::Move(..) => Vec::new(),
+            Order::Balance if view.balance_ticket().is_some() => Vec::new(),
+            Order::Balance => vec![Reshape::Balance.into()],
+            Order::StopBalance => {
+                view.balance_ticket().map(|ticket| Reshape::EndBalance(ticket).into()).into_iter().collect()
+            }
+            Order::Drain(node) => vec![set(node, NodeState::Draining)],
+            Order::Undrain(node) if self.shard.limits().auto_balance => {
+                vec![set(node, NodeState::Active), Reshape::Balance.into()]
+            }
+            Order::Undrain(node) => vec![set(node, NodeState::Active)],
+            Order::Remove(node, _)
+                if view.is_removed(node)
+                    || matches!(state(node), Some(NodeState::Leaving | NodeState::Lost)) =>
+            {
+                Vec::new()
+            }
+            Order::Remove(node, false)
+                if state(node).is_some() && (2..=REPLICAS_MAX).contains(&view.size()) =>
+            {
+                return Err(invalid(format!(
+                    "without node {node} an ack would mean one disk, and everything would stop with that one: let another node join first, or say --shrink"
+                )));
+            }
+            Order::Remove(node, _) => vec![set(node, NodeState::Leaving)],
+            Order::Replicate(topic, replicas) => vec![
+                Reshape::SetReplication(
+                    self.shard.topic(&topic)?.id,
+                    ReplicationFactor::new(replicas, view.size())?,
+                )
+                .into(),
+            ],
+        })
+    }
+
+    /// How far things are, once the steward has seen all that is committed now.
+    async fn progress(&self) -> Result<Progress> {
+        let (view, router) = (self.newest()?, self.router()?);
+        if !view.has_moves() {
+            return Ok(Progress::default());
+        }
+        for _ in 0..LOOKS {
+            let view_now = self.newest()?;
+            if let Some((_, progress)) =
+                self.progress.borrow().as_ref().filter(|(seen, _)| *seen >= view.version())
+            {
+                let is_astray = |partition: &&Partition| {
+                    let (first, leader) = (
+                        partition.replicas[0],
+                        router.leaders().of(partition.group).and_then(|known| known.leader),
+                    );
+                    leader.is_some_and(|leader| leader != first.place())
+                        && view_now.node(first.node).is_some_and(|node| !node.away)
+                };
+                return Ok(Progress {
+                    leaders_astray: view_now.partitions().filter(is_astray).count() as u32,
+                    ..progress.clone()
+                });
+            }
+            self.shard.host().sleep(LOOK_EVERY).await;
+        }
+        Err(Error::new(Code::Timeout, "the controller is still making its plan: ask again"))
+    }
+
+    pub(crate) async fn reassign(self: Rc<Self>, Reassign(asked): Reassign) -> Result<Vec<Result<()>>> {
+        let mut results = Vec::with_capacity(asked.len());
+        for some in asked.chunks(AT_ONCE) {
+            let mut assignments = Vec::new();
+            self.shard.control_or_refuse()?.metadata.read(|metadata| {
+                let mut placer = Placer {
+                    metadata,
+                    given: BTreeMap::new(),
+                    per_shard_max: self.shard.limits().partitions_per_shard_max,
+                };
+                for (group, to) in some {
+                    results.push(
+                        placer.assign(*group, to).map(|new| assignments.extend(new.map(|new| (*group, new)))),
+                    );
+                }
+            })?;
+            if !assignments.is_empty() {
+                self.reshape(&Reshape::Assign(assignments).into()).await?;
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Finds shards for replicas of which only the node is named.
+struct Placer<'a> {
+    metadata: &'a Metadata,
+    given: BTreeMap<Place, u32>,
+    per_shard_max: usize,
+}
+
+impl Placer<'_> {
+    /// None where all is as it is asked for.
+    fn assign(&mut self, group: GroupId, to: &[Target]) -> Result<Option<Assignment>> {
+        let view = self.metadata.view();
+        let (_, partition) =
+            view.partition(group).ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
+        let assignment = match (to, &partition.moving) {
+            ([], None) => return Ok(None),
+            ([], Some(moving)) => {
+                Assignment { places: moving.before.clone(), is_single: Some(moving.was_single) }
+            }
+            ([_, _], _) if view.size() >= REPLICAS_MAX => {
+                return Err(Error::new(
+                    Code::InvalidReplication,
+                    "two voters would stop when either is lost: name one node, or three",
+                ));
+            }
+            _ => {
+                let places =
+                    to.iter().map(|target| self.place(&view, partition, *target)).collect::<Result<_>>()?;
+                Assignment { places, is_single: Some(to.len() == 1).filter(|_| view.size() > 1) }
+            }
+        };
+        view.check_places(partition, &assignment.places)?;
+        Ok(Some(assignment)
+            .filter(|new| new.places != partition.places() || new.is_single == Some(!partition.is_single)))
+    }
+
+    fn place(&mut self, view: &MetadataView, partition: &Partition, (node, shard): Target) -> Result<Place> {
+        let held = |shard: &ShardId| {
+            self.metadata.held_by(node, *shard) + self.given.get(&(node, *shard)).copied().unwrap_or(0)
+        };
+        let emptiest = || (0..view.node(node)?.shards).map(ShardId).min_by_key(held);
+        let shard =
+            shard.or(partition.on(node).map(|replica| replica.shard)).or_else(emptiest).unwrap_or_default();
+        if partition.at((node, shard)).is_none() {
+            if held(&shard) as usize >= self.per_shard_max {
+                return Err(full(node, self.per_shard_max));
+            }
+            *self.given.entry((node, shard)).or_default() += 1;
+        }
+        Ok((node, shard))
+    }
+}
+
+fn full(node: NodeId, most: usize) -> Error {
+    Error::new(
+        Code::LimitReached,
+        format!("node {node} has the {most} partitions there that a shard may hold: name another one"),
+    )
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(Code::InvalidRequest, message)
+}

@@ -1,0 +1,71 @@
+//! A node has no replica of most partitions of a large cluster, and must still tell clients who leads them. So it asks each other
+//! node what that one leads, and is answered when it changes.
+
+use crate::desk::Desk;
+use crate::leaders::Witness;
+use crate::moves::{Leaderships, LedThere};
+use crate::router::{CONTROLLER, Router};
+use flumen_engine::{Leadership, Shard};
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_model::{NodeId, Result};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often it is looked whether there are more nodes, and one that has not answered is asked again.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// What else changes in this time comes together.
+const GATHER: Duration = Duration::from_millis(20);
+/// A question is answered after so long, change or not.
+const WAIT_MOST: Duration = Duration::from_secs(20);
+
+impl<H: Host> Router<H> {
+    /// Does what the head of this file says, until the node ends. Without moves, nodes may be too old for the question.
+    pub(crate) async fn listen_to_nodes(self: Rc<Self>, shard: Rc<Shard<H>>) {
+        let mut known = BTreeSet::from([shard.node()]);
+        while !self.is_closed() {
+            let view = shard.view();
+            for node in view.nodes().iter().filter(|node| view.has_moves() && known.insert(node.id)) {
+                drop(self.host().spawn(self.clone().listen_to(node.id, shard.clone())));
+            }
+            self.host().sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn listen_to(self: Rc<Self>, node: NodeId, shard: Rc<Shard<H>>) {
+        let (mut version, mut known) = (0, BTreeSet::new());
+        while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
+            // Who does not answer is not known to lead anything.
+            let said = self.ask_at(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
+            let now = BTreeSet::from_iter(said.partitions);
+            let gone =
+                known.difference(&now).map(|&(group, ..)| Leadership { group, leader: None, epoch: 0 });
+            let new = now.difference(&known).map(|&(group, shard, epoch)| Leadership {
+                group,
+                leader: Some((node, shard)),
+                epoch,
+            });
+            let news: Vec<_> = gone.chain(new).collect();
+            if !news.is_empty() {
+                self.tell_all(Witness::Node(node), &news);
+            }
+            (version, known) = (said.version, now);
+            self.host().sleep(if version == 0 { LOOK_EVERY } else { GATHER }).await;
+        }
+    }
+}
+
+impl<H: Host> Desk<H> {
+    pub(crate) async fn leaderships(self: Rc<Self>, Leaderships(known): Leaderships) -> Result<LedThere> {
+        let router = self.router()?;
+        let leaders = router.leaders();
+        let change = async {
+            while leaders.own_version() == known {
+                leaders.changed().await;
+            }
+        };
+        let _ = timeout(router.host(), WAIT_MOST, change).await;
+        Ok(LedThere { version: leaders.own_version(), partitions: leaders.own() })
+    }
+}

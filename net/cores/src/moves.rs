@@ -1,0 +1,84 @@
+//! The requests of a cluster that changes its shape, beside those that people give too; and how all shards are asked what they have.
+
+use crate::router::Router;
+use flumen_engine::metadata::{Node, Place};
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_model::cluster::{Holding, Survey, Target};
+use flumen_model::{GroupId, NodeId, ShardId};
+use rkyv::{Archive, Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A survey goes on without those that take longer.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+
+/// Has partitions lie there, their leaders first; none takes a move back. Answered for each, when the cluster has taken note.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct Reassign(pub Vec<(GroupId, Vec<Target>)>);
+
+/// Has partitions that are led on the shard be led by their first replicas. Answered when that is so, or took too long.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct Elect(pub Vec<GroupId>);
+
+/// Has the shard's replicas of groups go on as their only voters: the others are lost.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct Seize(pub Vec<GroupId>);
+
+/// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct Leaderships(pub u64);
+
+/// What a node leads.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
+pub struct LedThere {
+    /// Names this answer; never 0.
+    pub version: u64,
+    /// Each with its shard and its epoch.
+    pub partitions: Vec<(GroupId, ShardId, u32)>,
+}
+
+/// What a survey has found.
+#[derive(Default)]
+pub(crate) struct Surveyed {
+    holdings: BTreeMap<GroupId, Vec<(Place, Holding)>>,
+    /// Nodes of which a shard has not answered.
+    pub(crate) silent: BTreeSet<NodeId>,
+}
+
+impl Surveyed {
+    /// The replicas of a group that have answered, and where they are.
+    pub(crate) fn of(&self, group: GroupId) -> &[(Place, Holding)] {
+        self.holdings.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn leader(&self, group: GroupId) -> Option<&Holding> {
+        self.of(group).iter().map(|(_, holding)| holding).filter(|one| one.serves).max_by_key(|one| one.last)
+    }
+
+    /// The committed index from which on a group is as the aim of a ticket wants it.
+    pub(crate) fn fence(&self, group: GroupId, ticket: u64) -> Option<u64> {
+        self.leader(group)?.fence.filter(|(reached, _)| *reached == ticket).map(|(_, index)| index)
+    }
+}
+
+impl<H: Host> Router<H> {
+    /// Asks all shards of some nodes at once.
+    pub(crate) async fn survey(&self, nodes: impl Iterator<Item = &Node>, survey: Survey) -> Surveyed {
+        let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
+        let ask = |(node, shard): Place| {
+            let (host, asked) = (self.host().clone(), self.ask_at(node, shard, survey));
+            ((node, shard), self.host().spawn(async move { timeout(&host, ANSWERS_WITHIN, asked).await }))
+        };
+        let mut found = Surveyed::default();
+        for (place, answer) in places.map(ask).collect::<Vec<_>>() {
+            match answer.await {
+                Ok(Ok(holdings)) => holdings
+                    .into_iter()
+                    .for_each(|one| found.holdings.entry(one.group).or_default().push((place, one))),
+                _ => drop(found.silent.insert(place.0)),
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,153 @@
+//! Going on after the loss of a majority, by a person's order. Any node that is left can do it, since there may be no controller.
+//! Of each group that cannot have a leader any more, the replica with the newest log becomes the only voter; from there the cluster
+//! heals as after any loss. It may be cut short and repeated.
+
+use crate::moves::{Seize, Surveyed};
+use crate::request::{ChangeMetadata, MetadataVersion};
+use crate::router::{CONTROLLER, Router};
+use crate::steward::AT_ONCE;
+use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
+use flumen_io::Host;
+use flumen_model::cluster::{Holding, Loss, Survey};
+use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Those who are lost may have given out producer ids that nobody here knows of; so many are passed over.
+const PRODUCERS_PASSED: u32 = 1 << 24;
+/// Within so long all nodes know who is lost, and speak with them no more.
+const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
+
+/// A loss, and the shard of its keeper.
+type Found = (Loss, Option<Place>);
+
+impl<H: Host> Router<H> {
+    /// Says what it costs to go on without some nodes, and does it when that `is_confirmed`. On the first core.
+    ///
+    /// # Errors
+    /// One of them answers, or another one does not.
+    pub async fn recover(self: &Rc<Self>, lost: &[NodeId], is_confirmed: bool) -> Result<Vec<Loss>> {
+        let desk = self.desk(CONTROLLER)?;
+        let control = desk.shard().control_or_refuse()?;
+        let mut found = self.losses(&control.view(), lost).await?;
+        if is_confirmed {
+            tracing::warn!(?lost, "nodes are given up by order, with all that only they had");
+            found.retain(|(loss, _)| loss.group.is_state());
+            self.go_on(&control.view(), &found).await?;
+            self.give_up(&control.view(), lost).await?;
+            let version = self.ask_controller(MetadataVersion).await?;
+            self.host().sleep(SHUT_OUT_WITHIN).await;
+            let view = control.view();
+            if view.version() < version {
+                return Err(Error::new(
+                    Code::Timeout,
+                    "this node has not heard of the newest metadata yet: ask again",
+                ));
+            }
+            let partitions = self.losses(&view, lost).await?;
+            self.go_on(&view, &partitions).await?;
+            found.extend(partitions);
+        }
+        Ok(found.into_iter().map(|(loss, _)| loss).collect())
+    }
+
+    async fn losses(&self, view: &MetadataView, lost: &[NodeId]) -> Result<Vec<Found>> {
+        let refused = |message: String| Err(Error::new(Code::InvalidRequest, message));
+        if let Some(node) = lost.iter().find(|node| view.node(**node).is_none() && !view.is_removed(**node)) {
+            return refused(format!("there is no node {node} in this cluster: see `flumen cluster status`"));
+        }
+        let nodes = || view.nodes().iter().filter(|node| node.state != NodeState::Lost);
+        let found = self.survey(nodes(), Survey::All).await;
+        match nodes().map(|node| node.id).find(|node| lost.contains(node) != found.silent.contains(node)) {
+            Some(node) if lost.contains(&node) => {
+                return refused(format!(
+                    "node {node} answers: `flumen cluster remove {node}` takes it out without loss"
+                ));
+            }
+            Some(node) => {
+                return refused(format!(
+                    "node {node} does not answer, and may have newer records: start it, or name it as lost too"
+                ));
+            }
+            None => {}
+        }
+        let state = [GroupId::METADATA, GroupId::POSITIONS].into_iter();
+        let is_lost = |node| {
+            lost.contains(&node)
+                || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_lacking)
+        };
+        let met = view.partitions().filter(|one| one.replicas.iter().any(|replica| is_lost(replica.node)));
+        Ok(state
+            .chain(met.map(|partition| partition.group))
+            .filter_map(|group| loss_of(view, group, &found))
+            .collect())
+    }
+
+    async fn commit(self: &Rc<Self>, command: Command) -> Result<()> {
+        self.ask_controller(ChangeMetadata(Box::new(command))).await
+    }
+
+    async fn give_up(self: &Rc<Self>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
+        self.commit(Command::AllocateProducers { count: PRODUCERS_PASSED }).await?;
+        let lost = || lost.iter().copied().filter(|node| !view.is_removed(*node));
+        // All are away before any is lost: the feature for that waits for whoever is not.
+        let away = lost().map(|node| Command::SetAway { node, away: true });
+        for command in away.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost })) {
+            self.commit(command).await?;
+        }
+        Ok(())
+    }
+
+    async fn go_on(self: &Rc<Self>, view: &MetadataView, losses: &[Found]) -> Result<()> {
+        let shards = |node: &Node| {
+            let id = node.id;
+            (0..node.shards).map(move |shard| (id, ShardId(shard)))
+        };
+        let mut homes = view.nodes().iter().filter(|node| node.stays()).flat_map(shards).cycle();
+        let (mut kept, mut empty) = (BTreeMap::<Place, Vec<GroupId>>::new(), Vec::new());
+        for (loss, keeper) in losses {
+            tracing::warn!(?loss, "a group goes on without most of its voters");
+            match keeper {
+                Some(place) => kept.entry(*place).or_default().push(loss.group),
+                None => empty.extend(homes.next().map(|place| (loss.group, place))),
+            }
+        }
+        for ((node, shard), groups) in kept {
+            self.ask_at(node, shard, Seize(groups)).await?;
+        }
+        for some in empty.chunks(AT_ONCE) {
+            self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// What a group loses; nothing when those that have answered can choose a leader. One of which only a damaged replica is left stays
+/// as it is: a person may want its files.
+fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Found> {
+    let placed = view.partition(group);
+    let counts = |one: &Holding| {
+        placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))
+    };
+    let left = || found.of(group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
+    let best = left().max_by_key(|(_, one)| (one.last, one.is_whole, one.applied));
+    let has_most = |voters: &Vec<u64>| {
+        2 * left().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
+    };
+    let is_left_alone = match best {
+        Some((_, best)) => best.voters.iter().all(has_most),
+        None => found.of(group).iter().any(|(_, one)| one.is_damaged),
+    };
+    if is_left_alone || found.leader(group).is_some_and(|leader| leader.voters.iter().all(has_most)) {
+        return None;
+    }
+    let (topic, partition) =
+        placed.map(|(topic, placed)| (topic.name.to_string(), placed.number)).unwrap_or_default();
+    let (end, records_missing) = best.map(|(_, best)| (best.end, best.records_missing)).unwrap_or_default();
+    let keeper = best.map(|(place, _)| *place);
+    Some((
+        Loss { group, topic, partition, keeper: keeper.map(|(node, _)| node), end, records_missing },
+        keeper,
+    ))
+}

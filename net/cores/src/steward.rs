@@ -1,0 +1,262 @@
+//! The controller's work at the shape of the cluster: it makes a plan when nodes come, go or die, begins its moves within the
+//! budget, ends those that have arrived, and lets nodes go that have nothing any more. All that must last is in the metadata:
+//! whoever leads them next makes a plan of his own.
+
+mod progress;
+
+use crate::desk::Desk;
+use crate::moves::Surveyed;
+use crate::router::Router;
+use flumen_engine::balance::{self, Facts, Step, Weight};
+use flumen_engine::metadata::{Assignment, MetadataView, Node, NodeState, Partition, Reshape};
+use flumen_io::{Host, Mono};
+use flumen_model::cluster::{Progress, Survey};
+use flumen_model::{GroupId, NodeId, Result};
+use progress::{bytes_left, has_arrived, obstacles};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Moves under way for each node of the cluster, however small they are.
+const MOVES_PER_NODE_MAX: usize = 16;
+/// Partitions in one command.
+pub(crate) const AT_ONCE: usize = 4096;
+/// So long a balance waits for partitions without a leader, and so often it is looked whether those that must move have one.
+const LEADERS_WITHIN: Duration = Duration::from_secs(3);
+
+/// What a plan was made for: when that changes, so does the plan.
+#[derive(Clone, Default, PartialEq)]
+struct Situation {
+    nodes: Vec<Node>,
+    dead: BTreeSet<NodeId>,
+    balance: Option<u64>,
+}
+
+impl Situation {
+    /// A node that is away for now: a balance without it would have to be made again.
+    fn awaited(&self) -> Option<&Node> {
+        self.nodes
+            .iter()
+            .find(|node| node.away && node.state == NodeState::Active && !self.dead.contains(&node.id))
+    }
+}
+
+/// What a controller keeps for as long as it is one.
+#[derive(Default)]
+struct Memory {
+    away_since: BTreeMap<NodeId, Mono>,
+    situation: Situation,
+    since: Mono,
+    steps: VecDeque<Step>,
+    /// The version of the metadata that the plan was made from, and when.
+    planned: Option<(u64, Mono)>,
+    /// The plan has the balance that is asked for.
+    has_balance: bool,
+    /// Partitions that must move, and had no leader then.
+    unled: usize,
+    /// The version of the metadata in which there was nothing to do.
+    idle_at: Option<u64>,
+}
+
+/// See the head of this file.
+pub(crate) struct Steward<H: Host> {
+    router: Rc<Router<H>>,
+    desk: Rc<Desk<H>>,
+    memory: Memory,
+}
+
+impl<H: Host> Steward<H> {
+    pub(crate) fn new(router: Rc<Router<H>>, desk: Rc<Desk<H>>) -> Steward<H> {
+        Steward { router, desk, memory: Memory::default() }
+    }
+
+    /// Works whenever this node leads the metadata, until it ends.
+    pub(crate) async fn run(mut self) {
+        let shard = self.desk.shard().clone();
+        let Some(control) = shard.control() else { return };
+        while !self.router.is_closed() {
+            shard.host().sleep(LOOK_EVERY).await;
+            let view = control.view();
+            if !control.metadata.is_serving() || !view.has_moves() {
+                self.memory = Memory::default();
+                self.desk.progress.take();
+            } else if let Err(error) = self.look(&view).await {
+                tracing::info!(%error, "the plan of moves is made anew");
+                self.memory.situation = Situation::default();
+            }
+        }
+    }
+
+    async fn commit(&self, reshape: Reshape) -> Result<()> {
+        self.desk.shard().command(&reshape.into()).await.map(drop)
+    }
+
+    async fn survey(&self, view: &MetadataView, survey: Survey) -> Surveyed {
+        self.router.survey(view.nodes().iter().filter(|node| !node.away), survey).await
+    }
+
+    async fn look(&mut self, view: &MetadataView) -> Result<()> {
+        self.look_at_nodes(view).await?;
+        if self.memory.idle_at == Some(view.version()) {
+            return Ok(());
+        }
+        let voters = balance::voters(view, &self.memory.situation.dead);
+        if view.nodes().iter().any(|node| node.votes != voters.contains(&node.id)) {
+            tracing::info!(?voters, "other nodes shall vote on the metadata");
+            return self.commit(Reshape::SetVoters(voters)).await;
+        }
+        self.plan(view).await;
+        let moving: Vec<&Partition> = view.partitions().filter(|one| one.moving.is_some()).collect();
+        let is_still = moving.is_empty() && view.size() == view.nodes().len();
+        let found = if is_still { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
+        self.tell(view, &moving, &found);
+        let Memory { steps, situation, has_balance, unled, .. } = &self.memory;
+        match situation.balance {
+            _ if !(moving.is_empty() && steps.is_empty()) => {}
+            Some(ticket) if *has_balance => self.commit(Reshape::EndBalance(ticket)).await?,
+            None if is_still && *unled == 0 => self.memory.idle_at = Some(view.version()),
+            _ => {}
+        }
+        let arrived = moving.iter().filter_map(|one| Some((one.group, has_arrived(view, one, &found)?)));
+        for some in arrived.collect::<Vec<_>>().chunks(AT_ONCE) {
+            self.commit(Reshape::FinishMoves(some.to_vec())).await?;
+        }
+        self.begin_moves(view, &moving, &found).await?;
+        self.remove_nodes(view, &found).await
+    }
+
+    /// Notes who is dead, and drops a plan that was made for other nodes.
+    async fn look_at_nodes(&mut self, view: &MetadataView) -> Result<()> {
+        let (now, limits, memory) = (self.router.host().now(), self.desk.shard().limits(), &mut self.memory);
+        let away = view.nodes().iter().filter(|node| node.away);
+        memory.away_since =
+            away.map(|node| (node.id, memory.away_since.get(&node.id).copied().unwrap_or(now))).collect();
+        let is_long =
+            |since: Mono| (1..=now.since(since).as_millis() as u64).contains(&limits.replace_after_ms);
+        let dead: BTreeSet<NodeId> =
+            memory.away_since.iter().filter(|(_, since)| is_long(**since)).map(|(node, _)| *node).collect();
+        let old = &memory.situation;
+        if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket()) {
+            return Ok(());
+        }
+        for node in dead.difference(&old.dead) {
+            tracing::warn!(
+                node = node.0,
+                "a node has been away for too long: its replicas are made anew where there is room"
+            );
+        }
+        let is_back = old.dead.difference(&dead).any(|node| view.node(*node).is_some());
+        let situation = Situation { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
+        *memory = Memory {
+            away_since: std::mem::take(&mut memory.away_since),
+            situation,
+            since: now,
+            ..Memory::default()
+        };
+        if is_back && limits.auto_balance { self.commit(Reshape::Balance).await } else { Ok(()) }
+    }
+
+    /// Makes a plan, unless there is one or nothing has changed.
+    async fn plan(&mut self, view: &MetadataView) {
+        let (now, limits, memory) = (self.router.host().now(), self.desk.shard().limits(), &self.memory);
+        let balances =
+            memory.situation.balance.is_some() && !memory.has_balance && memory.situation.awaited().is_none();
+        let is_fresh = |(version, at): (u64, Mono)| {
+            version == view.version() && (memory.unled == 0 || now.since(at) < LEADERS_WITHIN)
+        };
+        if !balances && (!memory.steps.is_empty() || memory.planned.is_some_and(is_fresh)) {
+            return;
+        }
+        let mut facts = Facts {
+            led: None,
+            dead: memory.situation.dead.clone(),
+            grows: limits.default_replicas > 1,
+            balances: false,
+            per_shard_max: limits.partitions_per_shard_max,
+        };
+        // Mostly there is nothing to do, and nobody need be asked.
+        let needed = self.compute(view, &facts).await;
+        (self.memory.planned, self.memory.unled) = (Some((view.version(), now)), 0);
+        if needed.is_empty() && !balances {
+            return;
+        }
+        let found = self.survey(view, Survey::Led).await;
+        let leaders = view.partitions().filter_map(|partition| found.leader(partition.group));
+        let led: BTreeMap<_, _> = leaders
+            .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
+            .collect();
+        facts.balances = balances
+            && (led.len() == view.partition_count() || now.since(self.memory.since) > LEADERS_WITHIN);
+        self.memory.unled = needed.iter().filter(|step| !led.contains_key(&step.group)).count();
+        self.memory.has_balance |= facts.balances;
+        self.memory.steps = self.compute(view, &Facts { led: Some(led), ..facts }).await.into();
+    }
+
+    async fn compute(&self, view: &MetadataView, facts: &Facts) -> Vec<Step> {
+        balance::plan(view, facts, &async || self.router.host().yield_now().await).await
+    }
+
+    /// Begins as many steps as the budget has room for. What stands still takes none.
+    async fn begin_moves(
+        &mut self,
+        view: &MetadataView,
+        moving: &[&Partition],
+        found: &Surveyed,
+    ) -> Result<()> {
+        let is_away = |node| view.node(node).is_some_and(|node| node.away);
+        let goes_on = |one: &&&Partition| {
+            found.leader(one.group).is_some()
+                && !one.wanted().iter().any(|new| one.is_newcomer(new) && is_away(new.node))
+        };
+        let (mut count, mut bytes) = moving
+            .iter()
+            .filter(goes_on)
+            .fold((0, 0), |(count, bytes), one| (count + 1, bytes + bytes_left(one, found)));
+        let (shard, mut begun) = (self.desk.shard(), Vec::new());
+        let (newest, count_max) = (shard.control_or_refuse()?.view(), MOVES_PER_NODE_MAX * view.size());
+        while let Some(step) = self.memory.steps.pop_front_if(|step| {
+            count == 0 || (count < count_max && bytes + step.bytes <= shard.limits().moving_bytes_max)
+        }) {
+            // A person may have had other plans for it.
+            let holds =
+                |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
+            if newest.partition(step.group).is_some_and(|(_, one)| holds(one)) {
+                (count, bytes) = (count + 1, bytes + step.bytes);
+                begun.push((step.group, Assignment { places: step.to, is_single: None }));
+            }
+        }
+        if begun.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(begun)).await }
+    }
+
+    async fn remove_nodes(&self, view: &MetadataView, found: &Surveyed) -> Result<()> {
+        let are_without = [GroupId::METADATA, GroupId::POSITIONS]
+            .iter()
+            .all(|group| found.fence(*group, view.voters_ticket()).is_some());
+        for node in view.nodes().iter().filter(|node| are_without && !node.stays() && !node.votes) {
+            if view.partitions().all(|partition| partition.on(node.id).is_none()) {
+                self.commit(Reshape::RemoveNode(node.id)).await?;
+                tracing::warn!(node = node.id.0, "a node has left the cluster");
+            }
+        }
+        Ok(())
+    }
+
+    fn tell(&self, view: &MetadataView, moving: &[&Partition], found: &Surveyed) {
+        let steps = &self.memory.steps;
+        let progress = Progress {
+            moving: moving.iter().map(|partition| partition.group).collect(),
+            waiting: steps.len() as u32,
+            bytes_left: moving
+                .iter()
+                .map(|one| bytes_left(one, found))
+                .chain(steps.iter().map(|step| step.bytes))
+                .sum(),
+            leaders_astray: 0,
+            is_balancing: view.balance_ticket().is_some(),
+            leaving: view.nodes().iter().filter(|node| !node.stays()).map(|node| node.id).collect(),
+            obstacles: obstacles(view, &self.memory, moving, found),
+        };
+        self.desk.progress.replace(Some((view.version(), progress)));
+    }
+}

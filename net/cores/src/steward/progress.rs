@@ -1,0 +1,75 @@
+//! How far moves are, by what their replicas have said: what has arrived, what is left, and what stands in the way. Pure.
+
+use super::Memory;
+use crate::moves::Surveyed;
+use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
+use flumen_model::NodeId;
+use flumen_model::cluster::Holding;
+
+fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) -> Option<&'a Holding> {
+    found
+        .of(partition.group)
+        .iter()
+        .map(|(_, holding)| holding)
+        .find(|holding| holding.replica == replica.id.0)
+}
+
+/// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
+/// Of these only one that was there before may be away.
+pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
+    let ticket = partition.moving.as_ref()?.ticket;
+    let fence = found.fence(partition.group, ticket)?;
+    let has_all = |replica: &Replica| {
+        holding(partition, replica, found).is_some_and(|one| one.is_whole && one.applied >= fence)
+    };
+    let is_excused = |replica: &Replica| {
+        !partition.is_newcomer(replica) && view.node(replica.node).is_some_and(|node| node.away)
+    };
+    let voters = partition.voters();
+    let is_safe = 2 * voters.iter().filter(|voter| has_all(voter)).count() > voters.len()
+        && partition.wanted().iter().all(|replica| has_all(replica) || is_excused(replica));
+    is_safe.then_some(ticket)
+}
+
+/// What is still to be copied for a move.
+pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
+    let all = found.of(partition.group).iter().map(|(_, holding)| holding.bytes).max().unwrap_or(0);
+    let newcomers = partition.wanted().iter().filter(|replica| partition.is_newcomer(replica));
+    newcomers.map(|replica| all - holding(partition, replica, found).map_or(0, |one| one.bytes)).sum()
+}
+
+/// Nodes that hold something up, and what a person can do.
+pub(super) fn obstacles(
+    view: &MetadataView,
+    memory: &Memory,
+    moving: &[&Partition],
+    found: &Surveyed,
+) -> Vec<(NodeId, String)> {
+    let situation = &memory.situation;
+    let obstacle = |node: &Node| {
+        let id = node.id;
+        let awaits = |one: &&Partition| one.wanted().iter().any(|new| new.node == id && one.is_newcomer(new));
+        let is_awaited = situation.balance.is_some() && situation.awaited() == Some(node);
+        if is_awaited || (node.away && moving.iter().any(awaits)) {
+            return Some(format!(
+                "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
+            ));
+        }
+        let shall_be_empty = node.state != NodeState::Active || situation.dead.contains(&id);
+        let (led, unled): (Vec<&Partition>, Vec<_>) =
+            moving.iter().partition(|one| found.leader(one.group).is_some());
+        if !(shall_be_empty && memory.steps.is_empty() && led.is_empty()) {
+            return None;
+        }
+        match view.partitions().filter(|partition| partition.on(id).is_some()).count() {
+            0 => None,
+            kept if memory.unled + unled.len() > 0 => Some(format!(
+                "node {id} keeps replicas ({kept}) of partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
+            )),
+            kept => Some(format!(
+                "node {id} keeps replicas ({kept}) that no other node can take: let one join, or start those that are away"
+            )),
+        }
+    };
+    view.nodes().iter().filter_map(|node| Some((node.id, obstacle(node)?))).collect()
+}

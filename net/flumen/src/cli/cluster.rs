@@ -1,0 +1,108 @@
+//! Flags of `flumen cluster`.
+
+use super::values::TopicPartition;
+use clap::{Args, Subcommand};
+use flumen_model::cluster::Target;
+use flumen_model::{NodeId, ShardId};
+
+/// `flumen cluster …`
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum ClusterCommand {
+    /// Show who leads, who lags behind, and what would stop if one more node died.
+    Status,
+    /// Spread replicas and leaders evenly over racks, nodes and cores, by count and by load.
+    Balance {
+        /// Begin no further move of the balance that is under way.
+        #[arg(long)]
+        stop: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Move everything off a node, as far as others can take it. It stays in the cluster.
+    Drain(OfNode),
+    /// Take back a drain, or a removal that is not over.
+    Undrain(OfNode),
+    /// Empty a node, running or dead, and take it out of the cluster for good.
+    #[command(alias = "decommission")]
+    Remove {
+        #[command(flatten)]
+        of: OfNode,
+        /// Even if fewer than three nodes are left: an ack means one disk then.
+        #[arg(long)]
+        shrink: bool,
+    },
+    /// Move one partition. It stays there until the next balance.
+    #[command(after_help = "\
+Examples:
+  flumen cluster move orders/3 --to 4,2,3
+  flumen cluster move orders/3 --to 4:1,2,3
+  flumen cluster move orders/3 --cancel")]
+    Move(MoveArgs),
+    /// Turn on all that this release can do. From then on no node can go back to an earlier one.
+    Finalize,
+    /// Go on after most nodes, or most replicas of some partitions, are lost for good. Acked records may be lost with them.
+    #[command(after_help = "\
+Without --accept-loss it only says what may be lost. Ask a node that is left; all that are left must run, and the lost ones
+must never be started again with their old directories.
+
+Examples:
+  flumen cluster recover --lost 2,3
+  flumen cluster recover --lost 2,3 --accept-loss")]
+    Recover {
+        /// The nodes that never come back.
+        #[arg(long, value_name = "NODE,...", value_parser = node, value_delimiter = ',', required = true)]
+        lost: Vec<NodeId>,
+        /// Do it.
+        #[arg(long)]
+        accept_loss: bool,
+    },
+}
+
+/// Whether a verb stays until the cluster is done.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Wait {
+    /// End when the cluster has taken note. It goes on by itself, as it does after Ctrl-C; the same command shows how far it is.
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+}
+
+/// A verb about one node.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct OfNode {
+    /// The node's number, as `flumen cluster status` shows it.
+    #[arg(id = "number", value_name = "NODE", value_parser = node)]
+    pub(crate) node: NodeId,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+/// `flumen cluster move`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct MoveArgs {
+    /// The partition.
+    #[arg(value_name = "TOPIC/PARTITION")]
+    pub(crate) partition: TopicPartition,
+    /// The nodes of all its replicas, its leader first; NODE:SHARD names the core too.
+    #[arg(long, value_name = "NODE,...", value_parser = target, value_delimiter = ',', required_unless_present = "cancel")]
+    pub(crate) to: Vec<Target>,
+    /// Take its move back.
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) cancel: bool,
+    /// Even if that leaves it fewer replicas than it has.
+    #[arg(long)]
+    pub(crate) shrink: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+fn node(text: &str) -> Result<NodeId, String> {
+    text.trim()
+        .parse()
+        .map(NodeId)
+        .map_err(|_| "a node is named by its number, as `flumen cluster status` shows it".to_owned())
+}
+
+fn target(text: &str) -> Result<Target, String> {
+    let Some((number, shard)) = text.split_once(':') else { return Ok((node(text)?, None)) };
+    Ok((node(number)?, Some(ShardId(shard.trim().parse().map_err(|_| "a shard is a number from 0 on")?))))
+}

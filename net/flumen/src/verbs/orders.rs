@@ -1,0 +1,185 @@
+//! The verbs that change the shape of a cluster. Each gives an order and then only looks on: the cluster keeps the order, and goes
+//! on when this program ends, or the node that it asked.
+
+use super::ask::{Ask, newest, settings};
+use super::{cluster, recover};
+use crate::cli::cluster::{ClusterCommand, MoveArgs, Wait};
+use crate::print::{self, Form, progress, units};
+use flumen_client::Servers;
+use flumen_model::cluster::{Order, Progress};
+use flumen_model::{Code, Error, Kind, Result};
+use flumen_wire::{OrderRequest, ReplicasRequest};
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// Where there is no terminal for a bar, a line is written so often.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+/// So long no node may answer; and so long leaders may stay where they are when all else is done.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// How far the cluster was when the verb ended.
+#[derive(Serialize)]
+struct Ended {
+    done: bool,
+    partitions_left: u64,
+    bytes_left: u64,
+    leaders_left: u32,
+    obstacles: Vec<String>,
+}
+
+/// `flumen cluster …`
+pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Result<()> {
+    let (order, wait) = match command {
+        ClusterCommand::Status => return cluster::run(servers, form),
+        ClusterCommand::Recover { lost, accept_loss } => {
+            return recover::run(servers, lost, *accept_loss, form);
+        }
+        ClusterCommand::Balance { stop, wait } => {
+            (if *stop { Order::StopBalance } else { Order::Balance }, *wait)
+        }
+        ClusterCommand::Drain(of) => (Order::Drain(of.node), of.wait),
+        ClusterCommand::Undrain(of) => (Order::Undrain(of.node), of.wait),
+        ClusterCommand::Remove { of, shrink } => (Order::Remove(of.node, *shrink), of.wait),
+        ClusterCommand::Move(args) => (move_of(args, servers)?, args.wait),
+        ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
+    };
+    let last = give(&mut Ask::connect(servers)?, &order, wait)?;
+    let ended = Ended {
+        done: is_done(&order, &last),
+        partitions_left: partitions_left(&last),
+        bytes_left: last.bytes_left,
+        leaders_left: last.leaders_astray,
+        obstacles: last.obstacles.iter().map(|(_, why)| why.clone()).collect(),
+    };
+    form.answer(&ended, |ended| {
+        let head = if ended.done { done(&order, &last) } else { format!("under way: {}", left(&last)) };
+        [&[head], &ended.obstacles[..]].concat().join("\n") + "\n"
+    });
+    Ok(())
+}
+
+fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
+    let (mut ask, name, number) = (Ask::connect(servers)?, &args.partition.topic, args.partition.partition);
+    let group = Ask::partition(&ask.topic(name)?, number)?.group;
+    let placed = newest(ask.server(), &ReplicasRequest { topic: name.clone() }, &settings())?;
+    let has = placed.partitions.get(number.0 as usize).map_or(0, |one| one.wanted.len());
+    if !(args.cancel || args.shrink) && args.to.len() < has {
+        let message = format!(
+            "{name}/{number} has {has} replicas: name a node for each, or say --shrink to give the others up"
+        );
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    Ok(Order::Move(group, args.to.clone()))
+}
+
+/// Gives an order, and shows how far the cluster is until it is done.
+pub(super) fn give(ask: &mut Ask, order: &Order, wait: Wait) -> Result<Progress> {
+    let mut nodes = VecDeque::from([ask.server().to_owned()]);
+    nodes.extend(cluster::addresses(ask)?);
+    let mut now = ask_any(&mut nodes, order)?;
+    let (bar, began) = (progress::share("moving"), Instant::now());
+    let (mut most, mut told, mut changed) = ((0, 0), None::<Instant>, began);
+    let minds_leaders = !matches!(order, Order::Remove(..));
+    let goes_on = |now: &Progress, changed: Instant| {
+        !is_done(order, now) || (minds_leaders && now.leaders_astray > 0 && changed.elapsed() < PATIENCE)
+    };
+    while !wait.no_wait && goes_on(&now, changed) {
+        let obstacle = now.obstacles.first().map(|(_, why)| why);
+        if let Some(why) = obstacle.filter(|_| !is_done(order, &now) && changed.elapsed() > PATIENCE) {
+            return Err(Error::new(Code::NotReady, format!("{why}; the order stays")));
+        }
+        most = (now.bytes_left.max(most.0), partitions_left(&now).max(most.1));
+        let (share, estimate) = estimate(&now, most, began.elapsed());
+        let line = [Some(left(&now)), estimate, obstacle.cloned()]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join("; ");
+        if bar.is_hidden() && told.is_none_or(|at| at.elapsed() > TELL_EVERY) {
+            print::note(&line);
+            told = Some(Instant::now());
+        }
+        bar.set_position((share * progress::SHARE_MAX as f64) as u64);
+        bar.set_message(line);
+        std::thread::sleep(LOOK_EVERY);
+        let next = ask_any(&mut nodes, &Order::Look)?;
+        if next.bytes_left < now.bytes_left
+            || (&next.moving, next.leaders_astray) != (&now.moving, now.leaders_astray)
+        {
+            changed = Instant::now();
+        }
+        now = next;
+    }
+    bar.finish_and_clear();
+    Ok(now)
+}
+
+fn ask_any(nodes: &mut VecDeque<String>, order: &Order) -> Result<Progress> {
+    let began = Instant::now();
+    loop {
+        match newest(&nodes[0], &OrderRequest { order: order.clone() }, &settings()) {
+            Err(error)
+                if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
+                    && began.elapsed() < PATIENCE =>
+            {
+                nodes.rotate_left(1);
+                std::thread::sleep(LOOK_EVERY);
+            }
+            answer => return answer.map(|reply| reply.progress),
+        }
+    }
+}
+
+fn partitions_left(progress: &Progress) -> u64 {
+    progress.moving.len() as u64 + u64::from(progress.waiting)
+}
+
+fn is_done(order: &Order, progress: &Progress) -> bool {
+    match order {
+        Order::Finalize => true,
+        Order::Move(group, _) => !progress.moving.contains(group),
+        Order::Remove(node, _) => !progress.leaving.contains(node),
+        Order::Balance | Order::Undrain(_) if progress.is_balancing => false,
+        _ => partitions_left(progress) == 0,
+    }
+}
+
+fn done(order: &Order, progress: &Progress) -> String {
+    match order {
+        Order::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
+            format!("node {node} has given away what it can")
+        }
+        Order::Drain(node) => format!("node {node} is empty"),
+        Order::Undrain(node) => format!("node {node} takes part again"),
+        Order::Remove(node, _) => format!("node {node} has left the cluster"),
+        Order::Move(..) => "the partition is there".to_owned(),
+        Order::Finalize => "all features of this release are on".to_owned(),
+        Order::Balance => "the cluster is balanced".to_owned(),
+        Order::Look | Order::StopBalance | Order::Replicate(..) => "nothing moves any more".to_owned(),
+    }
+}
+
+fn left(progress: &Progress) -> String {
+    match partitions_left(progress) {
+        0 => format!("{} to hand over", units::counted(progress.leaders_astray.into(), "leader")),
+        left => format!(
+            "{} to move, {} to copy",
+            units::counted(left, "partition"),
+            units::bytes(progress.bytes_left)
+        ),
+    }
+}
+
+/// The part that is done, of the most bytes and partitions that were ever left; and how long the rest takes at that pace.
+fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration) -> (f64, Option<String>) {
+    // An empty partition takes about as long as so many bytes.
+    const EMPTY_BYTES: u64 = 1 << 20;
+    let (all, left) =
+        (bytes + partitions * EMPTY_BYTES, progress.bytes_left + partitions_left(progress) * EMPTY_BYTES);
+    let rest = Duration::try_from_secs_f64(took.as_secs_f64() * left as f64 / (all - left) as f64)
+        .ok()
+        .filter(|_| left > 0);
+    (1.0 - left as f64 / all.max(1) as f64, rest.map(|rest| format!("about {} left", units::span(rest))))
+}

@@ -1,0 +1,100 @@
+//! `flumen cluster recover`: says what going on without some nodes may lose, and does it when that is accepted.
+
+use super::ask::{newest, settings};
+use crate::print::table::{Side, Table};
+use crate::print::{self, Form, units};
+use flumen_client::{Servers, Settings};
+use flumen_model::cluster::Loss;
+use flumen_model::{GroupId, Kind, NodeId, Result};
+use flumen_wire::{RECOVERY_CLIENT_ID, RecoverRequest};
+use serde::Serialize;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(300);
+
+#[derive(Serialize)]
+struct Recovery {
+    done: bool,
+    losses: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    what: String,
+    kept_by: Option<u32>,
+    may_lose: String,
+}
+
+pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: Form) -> Result<()> {
+    let mut recovery = ask(servers, lost, false)?;
+    if accepts_loss {
+        print::note(&recovery.table());
+        recovery = ask(servers, lost, true)?;
+    }
+    form.answer(&recovery, |recovery| match recovery.done {
+true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster status`\n".to_owned(),
+false => recovery.table() + "\nnothing was changed: say --accept-loss to give those nodes up for good\n",
+});
+    Ok(())
+}
+
+fn ask(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> Result<Recovery> {
+    let settings =
+        Settings { client_id: RECOVERY_CLIENT_ID.to_owned(), request_timeout: PATIENCE, ..settings() };
+    let request = RecoverRequest { lost: lost.to_vec(), is_confirmed };
+    let mut servers = servers.addresses().iter().peekable();
+    loop {
+        match newest(servers.next().expect("there is a server to ask"), &request, &settings) {
+            Err(error) if error.kind() == Kind::Closed && servers.peek().is_some() => {}
+            answer => {
+                return Ok(Recovery {
+                    done: is_confirmed,
+                    losses: answer?.losses.iter().map(Row::of).collect(),
+                });
+            }
+        }
+    }
+}
+
+impl Row {
+    fn of(loss: &Loss) -> Row {
+        let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
+        let (what, may_lose) = match (loss.group, loss.keeper, loss.records_missing) {
+            (GroupId::METADATA, ..) => {
+                ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
+            }
+            (GroupId::POSITIONS, ..) => (
+                "offsets of groups".to_owned(),
+                "the last commits: consumers read some records again".to_owned(),
+            ),
+            (_, None, _) => (partition, "all records: it begins again at offset 0".to_owned()),
+            (.., 0) => (partition, format!("records from offset {end} on")),
+            (.., missing) => (
+                partition,
+                format!(
+                    "records from offset {end} on, and {} older ones that were not copied yet",
+                    units::count(missing)
+                ),
+            ),
+        };
+        Row { what, kept_by: loss.keeper.map(|node| node.0), may_lose }
+    }
+}
+
+impl Recovery {
+    fn table(&self) -> String {
+        if self.losses.is_empty() {
+            return "everything still has most of its replicas: nothing would be lost\n".to_owned();
+        }
+        let mut table =
+            Table::new(&[("WHAT", Side::Left), ("KEPT BY", Side::Right), ("MAY LOSE", Side::Left)]);
+        for Row { what, kept_by, may_lose } in &self.losses {
+            table.row([
+                what.clone(),
+                kept_by.map_or("-".to_owned(), |node| node.to_string()),
+                may_lose.clone(),
+            ]);
+        }
+        table.to_string()
+    }
+}

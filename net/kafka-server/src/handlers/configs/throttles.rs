@@ -1,0 +1,67 @@
+//! The only settings of a broker that change while it runs: the throttles that Kafka's tools set around a reassignment. They hold
+//! for all partitions that move, whatever the topics' lists of throttled replicas say.
+
+use super::{Alteration, Shown};
+use crate::connection::Connection;
+use flumen_cores::ChangeMetadata;
+use flumen_engine::metadata::{Node, Reshape, Side};
+use flumen_io::Host;
+use flumen_model::topic::{Change, SettingType, Source};
+use flumen_model::{Code, Error, NodeId, Result};
+
+const RATES: [(&str, Side); 2] = [
+    ("leader.replication.throttled.rate", Side::Leader),
+    ("follower.replication.throttled.rate", Side::Follower),
+];
+/// The tools take it back with the others. A node has one directory.
+const BETWEEN_DIRECTORIES: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// Those that are set.
+pub(super) fn settings(node: &Node) -> impl Iterator<Item = Shown> {
+    let rates = RATES.map(|(name, side)| (name, node.throttles[side as usize]));
+    rates.into_iter().filter(|(_, rate)| *rate > 0).map(|(name, rate)| Shown {
+        name: name.to_owned(),
+        setting_type: SettingType::Long,
+        values: vec![(name.to_owned(), Source::Topic, rate.to_string())],
+        about: "Bytes a second that partitions may take which move.",
+        read_only: false,
+    })
+}
+
+impl<H: Host> Connection<H> {
+    pub(super) async fn alter_broker(&self, asked: Alteration) -> Result<()> {
+        let read_only = || {
+            Error::new(
+                Code::InvalidRequest,
+                "a broker's settings are read-only: change the node's configuration, and start it again",
+            )
+        };
+        self.router().catch_up(self.shard()).await;
+        let view = self.view();
+        let node = asked.name.parse().ok().and_then(|id| view.node(NodeId(id))).ok_or_else(read_only)?;
+        let mut rates = if asked.replace { [0; 2] } else { node.throttles };
+        for (key, change) in &asked.changes {
+            let wrong = || {
+                Error::new(Code::InvalidSetting, format!("{key} is a number of bytes a second, from 1 on"))
+            };
+            match (RATES.iter().find(|(name, _)| name == key), change) {
+                (Some((_, side)), Change::Unset) => rates[*side as usize] = 0,
+                (Some((_, side)), Change::Set(rate)) if view.is_cluster() => {
+                    rates[*side as usize] =
+                        rate.trim().parse().ok().filter(|rate| *rate > 0).ok_or_else(wrong)?;
+                }
+                (None, Change::Unset) if key == BETWEEN_DIRECTORIES => {}
+                _ => return Err(read_only()),
+            }
+        }
+        for (_, side) in RATES
+            .into_iter()
+            .filter(|(_, side)| !asked.rehearse && rates[*side as usize] != node.throttles[*side as usize])
+        {
+            let throttle = Reshape::Throttle(node.id, side, rates[side as usize]);
+            self.router().ask_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
+        }
+        self.router().catch_up(self.shard()).await;
+        Ok(())
+    }
+}

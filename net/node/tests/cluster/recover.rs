@@ -1,0 +1,119 @@
+//! Going on after the loss of a majority: only by order, with what is left, whatever breaks meanwhile.
+
+use crate::each;
+use crate::nodes::{Nodes, ms};
+use flumen_io::Host;
+use flumen_io::local::join2;
+use flumen_model::cluster::{Loss, Order};
+use flumen_model::{NodeId, Result};
+use flumen_wire::RecoverRequest;
+
+impl Nodes {
+    async fn recover(&self, lost: &[u32], is_confirmed: bool) -> Result<Vec<Loss>> {
+        Ok(self
+            .insist(&RecoverRequest { lost: lost.iter().copied().map(NodeId).collect(), is_confirmed })
+            .await?
+            .losses)
+    }
+
+    fn lose_power(&self, node: usize) {
+        self.machine(node).cut_power();
+        self.kill(node);
+    }
+}
+
+fn told(losses: &[Loss]) -> Vec<(&str, Option<u32>, u64)> {
+    let mut told: Vec<_> =
+        losses.iter().map(|loss| (&*loss.topic, loss.keeper.map(|node| node.0), loss.end.0)).collect();
+    told.sort_unstable();
+    told
+}
+
+#[test]
+fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power_fails_on_the_way() {
+    each(6, |nodes| async move {
+        nodes.stock("orders", -1, 30).await;
+        nodes.stock("scratch", 1, 2).await;
+        nodes.carry_out(nodes.move_of("scratch", &[3]).await).await;
+        nodes.host.sleep(ms(500)).await;
+        assert!(nodes.recover(&[2, 3], true).await.unwrap_err().message.contains("node 2 answers"));
+        let producer = nodes.new_producer().await;
+        (0..3).for_each(|node| nodes.lose_power(node));
+        nodes.start(0);
+        assert!(nodes.recover(&[2], true).await.unwrap_err().message.contains("node 3 does not answer"));
+        for _ in 0..2 {
+            let losses = nodes.recover(&[2, 3], false).await.unwrap();
+            assert_eq!(
+                told(&losses),
+                [("", Some(1), 0), ("", Some(1), 0), ("orders", Some(1), 30), ("scratch", None, 0)]
+            );
+        }
+        let fails = async {
+            // While the state groups are seized, or the partitions.
+            nodes.host.sleep(ms(nodes.host.entropy() % 200 + nodes.host.entropy() % 2 * 2_050)).await;
+            nodes.lose_power(0);
+            nodes.start(0);
+        };
+        join2(nodes.recover(&[2, 3], true), fails).await.0.unwrap();
+        nodes.carry_out(Order::Look).await;
+        for (topic, kept) in [("orders", 30), ("scratch", 0)] {
+            nodes.produce(topic, 0, "on").await;
+            assert_eq!(nodes.count(topic).await, kept + 1);
+        }
+        assert!(nodes.new_producer().await > producer);
+        // Together they would be a majority of what they knew.
+        (1..3).for_each(|node| nodes.start(node));
+        for node in 1..3 {
+            assert!(nodes.last_word(node).await.contains("was removed"));
+        }
+        nodes.let_join(3).await;
+        nodes.let_join(4).await;
+        nodes.kill(0);
+        assert_eq!(nodes.count("orders").await, 31);
+        nodes.commit("orders", 1, ("", -1)).await;
+    });
+}
+
+#[test]
+fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_keeps_what_it_has() {
+    each(3, |nodes| async move {
+        nodes.let_join(3).await;
+        nodes.let_join(4).await;
+        for (topic, on) in [("safe", &[1, 2, 4][..]), ("met", &[4, 5, 3]), ("half", &[5])] {
+            nodes.stock(topic, -1, 40).await;
+            nodes.carry_out(nodes.move_of(topic, on).await).await;
+        }
+        nodes.throttle(2, Some("1000")).await;
+        nodes.order(nodes.move_of("half", &[2]).await).await.unwrap();
+        nodes.host.sleep(ms(3_000)).await;
+        nodes.produce("half", 0, "newest").await;
+        nodes.host.sleep(ms(500)).await;
+        (3..5).for_each(|node| nodes.lose_power(node));
+        nodes.throttle(2, None).await;
+        nodes.host.sleep(ms(15_000)).await;
+        assert!(
+            nodes
+                .order(Order::Look)
+                .await
+                .unwrap()
+                .obstacles
+                .iter()
+                .any(|(_, why)| why.contains("cluster recover"))
+        );
+        let cut = async {
+            nodes.host.sleep(ms(nodes.host.entropy() % 2_200)).await;
+            nodes.cut_off(2);
+            nodes.host.sleep(ms(500)).await;
+            nodes.cluster.heal_links();
+        };
+        let losses = join2(nodes.recover(&[4, 5], true), cut).await.0.unwrap();
+        assert_eq!(told(&losses), [("half", Some(2), 41), ("met", Some(3), 40)]);
+        nodes.carry_out(Order::Look).await;
+        for topic in ["safe", "met"] {
+            assert_eq!((nodes.holders(topic).await, nodes.count(topic).await), (vec![1, 2, 3], 40));
+        }
+        let missing: u64 = losses.iter().map(|loss| loss.records_missing).sum();
+        assert!(missing > 0);
+        assert_eq!(nodes.count("half").await as u64, 41 - missing);
+    });
+}
