@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ack;
+pub mod balance;
 pub mod control;
 pub mod figures;
 pub mod groups;
@@ -17,7 +18,7 @@ pub mod state_group;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
-pub use flumen_state::{balance, metadata, positions, producers, shares};
+pub use flumen_state::{metadata, positions, producers, shares};
 
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use leadership::Leadership;

@@ -273,8 +273,10 @@ impl<H: Host> Connection<H> {
         }
         let one = |&group: &GroupId| match described.get(&group) {
             Some(Ok(found)) => description(group, found),
-            Some(Err(error)) => undescribed(group, error.code),
-            None => undescribed(group, Code::NotReady),
+            Some(Err(error)) if error.code != Code::NotLeader || self.follows() => {
+                undescribed(group, error.code)
+            }
+            _ => undescribed(group, Code::NotReady),
         };
         Ok(DescribeReply { groups: request.groups.iter().map(one).collect() })
     }

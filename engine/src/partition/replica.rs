@@ -22,14 +22,15 @@ impl<H: Host> Partition<H> {
     /// Answers those who wait for so many disks, when these have their batches or have fallen out.
     pub(super) fn release_held(&self) {
         self.waiting.release(|index| {
-let (driver, wanted) = (self.driver.borrow(), self.settings.borrow().replicas_min());
-let driver = driver.as_ref()?;
-if driver.holding(index).count() >= wanted {
-return Some(Ok(()));
-}
-let message = "the batch is stored on fewer replicas than min.insync.replicas: start the others, and send it again";
-(driver.in_sync().count() < wanted).then(|| Err(Error::new(Code::Timeout, message)))
-});
+            let (driver, wanted) = (self.driver.borrow(), self.settings.borrow().replicas_min());
+            let driver = driver.as_ref()?;
+            if driver.holding(index).count() >= wanted {
+                return Some(Ok(()));
+            }
+            let message = "the batch is stored on fewer replicas than min.insync.replicas: start the \
+                           others, and send it again";
+            (driver.in_sync().count() < wanted).then(|| Err(Error::new(Code::Timeout, message)))
+        });
     }
 }
 

@@ -2,7 +2,6 @@
 //! same order give the same state on every replica. Time and chance come in as values; no disk, no socket, no task.
 #![forbid(unsafe_code)]
 
-pub mod balance;
 pub mod groups;
 pub mod metadata;
 pub mod positions;

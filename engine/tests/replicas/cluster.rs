@@ -216,7 +216,7 @@ impl Cluster {
         next
     }
 
-    fn producer(&self, group: GroupId, number: i64, key_bytes: usize) -> Producer {
+    pub fn producer(&self, group: GroupId, number: i64, key_bytes: usize) -> Producer {
         let (luck, wire) = (self.luck.clone(), self.wire.clone());
         Producer { group, producer: ProducerId(number), luck, wire, shall_end: Rc::default(), key_bytes }
     }

@@ -25,9 +25,10 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         let log = shard.log().group(topic.partitions[0].group).unwrap();
         let (end, files) = (log.high_watermark(), shard.log().journal().live_files());
         let producers = cluster.produce_large(&topic, 3, 5_000);
-        let _ = cluster.append(&strict, leader).await;
+        assert_eq!(cluster.append(&strict, leader).await, Err(Code::Timeout), "two disks are not three");
         cluster.sleep(5000, 5001).await;
-        assert_eq!(cluster.append(&strict, leader).await, Err(Code::NotEnoughReplicas), "it does not count");
+        let next = cluster.producer(strict.partitions[0].group, 98, 0);
+        assert_eq!(next.append(leader, 0).await, Err(Code::NotEnoughReplicas), "it does not count");
         assert_eq!(log.segments().unwrap().stored_bytes(), 0);
         assert!(
             log.high_watermark() == end && shard.log().journal().live_files() <= files + 1,

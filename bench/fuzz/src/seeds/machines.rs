@@ -4,8 +4,8 @@ use super::{Seed, seed};
 use crate::targets::{TOPIC_BITS, alone, born, cluster, members};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{
-    Address, Addresses, AlterTopic, Announcement, Command, CreateTopic, FEATURE_CLUSTER, Init, Member,
-    NodeState, ReplicationFactor,
+    Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
+    FEATURE_MOVES, Init, Join, Member, NodeState, ReplicationFactor, Reshape,
 };
 use flumen_engine::positions::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Positions, Protocol, SetGeneration,
@@ -20,7 +20,7 @@ use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    [metadata(), positions(), checkpoints(), queues()].concat()
+    [metadata(), moves(), positions(), checkpoints(), queues()].concat()
 }
 
 fn topic() -> TopicId {
@@ -87,6 +87,35 @@ fn metadata() -> Vec<Seed> {
     }
     state.apply(20, &commands[2].1.encode()).expect("it fits the state");
     seeds.push(seed("metadata_snapshot", "cluster", state.snapshot()));
+    seeds
+}
+
+/// A node joins, a partition moves there, and goes on.
+fn moves() -> Vec<Seed> {
+    let mut state = born(cluster());
+    state
+        .apply(3, &Command::FinalizeFeatures { features: FEATURE_MOVES }.encode())
+        .expect("it fits the state");
+    let group = state.view().partitions().next().expect("it has a topic").group;
+    let to = |nodes: [u32; 3]| {
+        let places = nodes.into_iter().map(|node| (NodeId(node), ShardId(0))).collect();
+        Reshape::Assign(vec![(group, Assignment { places, is_single: None })])
+    };
+    let member = Member { id: NodeId(4), directory: Uuid::from_u128(0x44), ..members()[0] };
+    let commands = [
+        ("join", Reshape::Join(Join { member, peers: announcement().addresses.peers, takes_share: true })),
+        ("assign", to([4, 2, 3])),
+        ("finish", Reshape::FinishMoves(vec![(group, 5)])),
+        ("assign-again", to([4, 2, 1])),
+        ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into())),
+    ];
+    let mut seeds = Vec::new();
+    for (index, (name, command)) in (4..).zip(commands) {
+        let bytes = Command::from(command).encode();
+        state.apply(index, &bytes).expect("it fits the state");
+        seeds.push(seed("metadata_command", name, bytes));
+    }
+    seeds.push(seed("metadata_snapshot", "moves", state.snapshot()));
     seeds
 }
 

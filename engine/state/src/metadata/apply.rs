@@ -139,7 +139,11 @@ impl Metadata {
                 // The second of two is a copy, and comes as any later replica does.
                 born: FirstReplicas {
                     lowest: replicas[0].id,
-                    count: if replicas.len() == 2 { 1 } else { replicas.len() as u16 },
+                    count: if replicas.len() == 2 && self.tables.has_moves() {
+                        1
+                    } else {
+                        replicas.len() as u16
+                    },
                 },
                 replicas,
                 leader_epoch_base: 0,

@@ -12,7 +12,6 @@ mod histories;
 mod loss;
 mod moves;
 mod places;
-mod plans;
 mod replace;
 
 const NODE: Uuid = Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);

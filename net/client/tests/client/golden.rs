@@ -65,7 +65,7 @@ fn a_connection_opens_with_the_preface_and_a_hello() {
 fn who_follows_leaders_says_so_in_the_hello() {
     let mut connection = Connection::open_following("c", None).unwrap();
     let hello = drain(connection.outgoing());
-    assert_eq!(hex(&hello[24..28]), "01000300", "versions 1 to 3");
+    assert_eq!(hex(&hello[24..28]), "01000400", "versions 1 to 4");
     let plain = drain(Connection::open("c", None).unwrap().outgoing());
     assert_eq!((&hello[..26], &hello[28..]), (&plain[..26], &plain[28..]));
 }

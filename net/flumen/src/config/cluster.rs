@@ -135,36 +135,57 @@ impl Config {
         let peer = AddressOrOff::literal(&self.peer);
         [
             (
-is_cluster || (!forms && self.join.is_empty()),
-"form and join need peer: where this node listens for the others (--peer HOST:PORT)".to_owned(),
-),
-(!forms || self.join.is_empty(), "form begins a cluster and join enters one that runs: give one of them".to_owned()),
-(
-self.peer.is_none_or(|peer| forms || (peer.port() > 0 && (self.peer_advertised.is_some() || !peer.ip().is_unspecified()))),
-format!("the others cannot be told peer = {peer}: give it a port, and one address or peer_advertised"),
-),
-([1, REPLICAS_MAX].contains(&self.limits.default_replicas), "default_replicas is 1 or 3: two voters would stop when either is lost".to_owned()),
-(self.limits.fill_bytes_per_second >= 1024, "limits.fill_bytes_per_second must be at least 1 KiB".to_owned()),
+                is_cluster || (!forms && self.join.is_empty()),
+                "form and join need peer: where this node listens for the others (--peer HOST:PORT)"
+                    .to_owned(),
+            ),
+            (
+                !forms || self.join.is_empty(),
+                "form begins a cluster and join enters one that runs: give one of them".to_owned(),
+            ),
+            (
+                self.peer.is_none_or(|peer| {
+                    forms
+                        || (peer.port() > 0
+                            && (self.peer_advertised.is_some() || !peer.ip().is_unspecified()))
+                }),
+                format!(
+                    "the others cannot be told peer = {peer}: give it a port, and one address or \
+                     peer_advertised"
+                ),
+            ),
+            (
+                [1, REPLICAS_MAX].contains(&self.limits.default_replicas),
+                "default_replicas is 1 or 3: two voters would stop when either is lost".to_owned(),
+            ),
+            (
+                self.limits.fill_bytes_per_second >= 1024,
+                "limits.fill_bytes_per_second must be at least 1 KiB".to_owned(),
+            ),
             (
                 !forms || self.number().is_some(),
-                format!("form does not name {peer}, where this node listens: say which one it is with node (--node 1)"),
+                format!(
+                    "form does not name {peer}, where this node listens: say which one it is with node \
+                     (--node 1)"
+                ),
             ),
             (
                 self.peer.is_none_or(|peer| peer.ip().is_loopback()) || self.peer_secret_file.is_some(),
                 format!(
-                    "peer = {peer} can be reached from other machines, and whoever speaks there can vote: give all nodes \
-                     the same secret with peer_secret_file (--peer-secret-file)"
+                    "peer = {peer} can be reached from other machines, and whoever speaks there can vote: \
+                     give all nodes the same secret with peer_secret_file (--peer-secret-file)"
                 ),
             ),
             (
                 !is_cluster || self.native_advertised.is_some() || !self.native.ip().is_unspecified(),
-                "native listens on every address of this machine, and clients of the cluster must be told one: set \
-                 native_advertised"
+                "native listens on every address of this machine, and clients of the cluster must be told \
+                 one: set native_advertised"
                     .to_owned(),
             ),
             (
                 !(is_cluster && self.broker_per_core),
-                "broker_per_core is for a node that is alone: in a cluster each node is one broker".to_owned(),
+                "broker_per_core is for a node that is alone: in a cluster each node is one broker"
+                    .to_owned(),
             ),
         ]
     }

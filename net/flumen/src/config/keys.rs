@@ -107,6 +107,7 @@ fn kind_name<T, K: Kind<T>>(_field: fn(&Config) -> &T, _kind: fn(K)) -> &'static
 /// All keys, in the order of the sample file.
 pub(crate) fn keys() -> Vec<Key> {
     let mut keys = node();
+    keys.extend(machine());
     keys.extend(topic());
     keys.extend(limits());
     keys
@@ -170,6 +171,11 @@ fn node() -> Vec<Key> {
         key!("" "insecure", Switch, insecure,
             "Allow listening on an address that other machines reach. There is neither encryption nor \
              authentication yet, so only do so in a network of your own."),
+    ]
+}
+
+fn machine() -> Vec<Key> {
+    vec![
         key!("" "cores", CoreList, cores,
             "The processors that run the shards, such as [2, 3] or \"0-3,6\"; auto takes those that this process \
              may use, and no more than its control group gives it time for."),

@@ -355,7 +355,7 @@ fn a_node_finds_itself_among_those_that_form_its_cluster() {
 fn what_a_cluster_needs_is_named_before_it_is_formed() {
     let named = "peer = \"127.0.0.1:9300\"\nform = \"1=a:9300,2=b:9300,3=c:9300\"";
     for (text, wanted) in [
-        ("peer = \"127.0.0.1:9301\"".to_owned(), "--form"),
+        ("join = \"a:9301\"".to_owned(), "--peer"),
         ("form = \"1=a:1,2=b:1,3=c:1\"".to_owned(), "--peer"),
         (named.to_owned(), "--node 1"),
         (format!("{named}\nnode = 4"), "--node 1"),

@@ -56,7 +56,8 @@ pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
     let mut ask = Ask::connect(servers)?;
     let first = of_shard(&mut ask, ShardId(0))?;
     let Some(whole) = first.pointer("/cluster/whole") else {
-        let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and others with --join";
+        let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and \
+                       others with --join";
         return Err(Error::new(Code::InvalidRequest, message));
     };
     let mut cluster = Cluster::of(whole);
@@ -196,15 +197,25 @@ impl Cluster {
             .collect();
         let majority = voters().count() / 2 + 1;
         if self.controller.is_none() || there.len() < majority {
-            return "most nodes that vote do not answer: nothing can be written; start the others, or see `flumen cluster recover`\n".to_owned();
+            return "most nodes that vote do not answer: nothing can be written; start the others, or see \
+                    `flumen cluster recover`\n"
+                .to_owned();
         }
         let mut lines = Vec::new();
         if there.len() == majority {
             lines.push(match &there[..] {
-[only] => format!("node {only} alone votes, and everything stops without it: from three nodes on any one may die"),
-_ if voters().count() == self.nodes.len() => "no other node may die: nothing could be written then; start the one that is away".to_owned(),
-_ => format!("neither node {} may die: groups and changes would stop; start the one that is away", there.join(" nor ")),
-});
+                [only] => format!(
+                    "node {only} alone votes, and everything stops without it: from three nodes on any one \
+                     may die"
+                ),
+                _ if voters().count() == self.nodes.len() => "no other node may die: nothing could be \
+                                                              written then; start the one that is away"
+                    .to_owned(),
+                _ => format!(
+                    "neither node {} may die: groups and changes would stop; start the one that is away",
+                    there.join(" nor ")
+                ),
+            });
         }
         if self.stopped > 0 {
             let stopped = units::counted(self.stopped, "partition");

@@ -32,9 +32,13 @@ pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: 
         recovery = ask(servers, lost, true)?;
     }
     form.answer(&recovery, |recovery| match recovery.done {
-true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster status`\n".to_owned(),
-false => recovery.table() + "\nnothing was changed: say --accept-loss to give those nodes up for good\n",
-});
+        true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster \
+                 status`\n"
+            .to_owned(),
+        false => {
+            recovery.table() + "\nnothing was changed: say --accept-loss to give those nodes up for good\n"
+        }
+    });
     Ok(())
 }
 

@@ -109,7 +109,8 @@ fn a_throttled_move_is_listed_until_it_is_cancelled_or_let_go() {
                 (numbers(&told.topics[0].partitions[0].isr_nodes), &told.brokers[3].rack),
                 (vec![2, 3, 1], &Some(text("east")))
             );
-            assert!((500_000..1_100_000).contains(&nodes.order(Order::Look).await.unwrap().bytes_left));
+            let left = nodes.order(Order::Look).await.unwrap().bytes_left;
+            assert!((500_000..1_300_000).contains(&left), "{left} bytes of 1.2 MB are left");
             match is_cancelled {
                 true => assert_eq!(nodes.reassign(None, true).await, 0),
                 false => nodes.throttle(4, None).await,

@@ -109,7 +109,7 @@ fn values_without_a_meaning_are_refused() {
 
 #[test]
 fn what_is_no_request_is_unsupported() {
-    for kind in [0, 25, 0x4001, 0x4002, 0x4003, 0x8001, 0xffff] {
+    for kind in [0, 99, 0x4001, 0x4002, 0x4003, 0x8001, 0xffff] {
         assert_eq!(AnyRequest::decode(kind, &Bytes::new()).unwrap_err().code, Code::Unsupported, "{kind:#x}");
     }
 }

@@ -112,7 +112,7 @@ fn another_version_or_kind_is_refused_cleanly() {
         bytes[2] = 3;
         assert_eq!(Command::decode(&bytes).expect_err("version 3").code, Code::Unsupported);
     }
-    assert_eq!(Command::decode(&[15, 0, 1, 0]).expect_err("kind 15").code, Code::Unsupported);
+    assert_eq!(Command::decode(&[26, 0, 1, 0]).expect_err("kind 26").code, Code::Unsupported);
 }
 
 #[test]
@@ -203,8 +203,8 @@ fn a_snapshot_comes_back_whole() {
 #[test]
 fn a_snapshot_of_another_version_is_refused_cleanly() {
     let mut bytes = state().snapshot().to_vec();
-    bytes[0] = 3;
-    assert_eq!(Metadata::restore(&bytes).expect_err("version 3").code, Code::Unsupported);
+    bytes[0] = 4;
+    assert_eq!(Metadata::restore(&bytes).expect_err("version 4").code, Code::Unsupported);
 }
 
 #[test]

@@ -114,7 +114,8 @@ fn check(state: &Metadata, next: GroupId) {
             let unpurged = view.unpurged_of(node.id, shard).count();
             let held = held.remove(&(node.id, shard)).unwrap_or(0) + unpurged;
             assert_eq!(state.held_by(node.id, shard) as usize, held);
-            assert!(held <= 9, "the limit holds");
+            // A new disk with fewer shards takes all that the old one had.
+            assert!(held <= 9 || node.is_later, "the limit holds");
         }
     }
     assert!(held.is_empty(), "replicas lie on shards that are there");

@@ -43,7 +43,10 @@ fn a_node_that_is_alone_misses_nothing_and_wishes_for_nothing_less() {
     let mut group = Group::born(2);
     group.create("orders", 4);
     let stop_with = BTreeMap::from([(NodeId::FIRST, 4)]);
-    assert_eq!(standing(&group, &[]), Standing { stop_with, ..Standing::default() });
+    assert_eq!(
+        standing(&group, &[]),
+        Standing { lost_with: stop_with.clone(), stop_with, ..Standing::default() }
+    );
 }
 
 proptest! {

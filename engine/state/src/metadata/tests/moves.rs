@@ -4,7 +4,7 @@ use super::cluster::{address, member};
 use super::*;
 use proptest::prelude::*;
 
-pub(super) fn join(machine: u32, number: u32, shards: u16) -> Reshape {
+fn join(machine: u32, number: u32, shards: u16) -> Reshape {
     let member = Member { id: NodeId(number), ..member(machine, shards) };
     Reshape::Join(Join { member, peers: address("new", machine as u16), takes_share: true })
 }
@@ -18,12 +18,12 @@ fn nodes(replicas: &[Replica]) -> Vec<u32> {
     replicas.iter().map(|replica| replica.node.0).collect()
 }
 
-pub(super) fn set(node: u32, state: NodeState) -> Command {
+fn set(node: u32, state: NodeState) -> Command {
     Command::SetNodeState { node: NodeId(node), state }
 }
 
 impl Group {
-    pub(super) fn with_moves(nodes: u32, shards: u16) -> Group {
+    fn with_moves(nodes: u32, shards: u16) -> Group {
         let mut group = Group::cluster(nodes, shards);
         group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
         group
@@ -44,7 +44,7 @@ impl Group {
     }
 
     /// What ends the moves that are under way now.
-    pub(super) fn finish(&self) -> Command {
+    fn finish(&self) -> Command {
         let view = self.machine.view();
         Reshape::FinishMoves(
             view.partitions().filter_map(|one| Some((one.group, one.moving.as_ref()?.ticket))).collect(),

@@ -1,11 +1,29 @@
 //! Plans carried out on the metadata: how even they leave a cluster, how little they move, and that they end.
 
-use super::cluster::announcement;
-use super::moves::{join, set};
 use super::*;
-use crate::balance::{Facts, Step, Weight, plan, voters};
+use crate::metadata::*;
+use flumen_model::UnixMillis;
+use flumen_model::topic::{TopicName, TopicSettings};
 use proptest::prelude::*;
-use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// The metadata, and the index of their last command.
+struct Group {
+    machine: Metadata,
+    index: u64,
+}
+
+fn member(node: u32, shards: u16) -> Member {
+    Member { id: NodeId(node), directory: Uuid::from_u128(node.into()), shards, batch_bytes_max: 4096 }
+}
+
+fn address(node: u32) -> Address {
+    Address { host: format!("node{node}"), port: 1 }
+}
+
+fn set(node: u32, state: NodeState) -> Command {
+    Command::SetNodeState { node: NodeId(node), state }
+}
 
 /// Few partitions are a hundred times as busy as most; each look finds them up to a twentieth off.
 fn load(group: GroupId, look: u64) -> u64 {
@@ -20,22 +38,55 @@ fn load(group: GroupId, look: u64) -> u64 {
 }
 
 impl Group {
+    fn with_moves(nodes: u32, shards: u16) -> Group {
+        let mut group = Group { machine: Metadata::new(), index: 0 };
+        let members = (1..=nodes).map(|node| member(node, shards)).collect();
+        group.run(Command::Init(Init::cluster(Uuid::max(), members, UnixMillis(5))));
+        group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
+        group
+    }
+
+    fn apply(&mut self, command: Command) -> flumen_model::Result<Outcome> {
+        self.index += 1;
+        self.machine.apply(self.index, &command.encode())
+    }
+
+    fn run(&mut self, command: Command) {
+        self.apply(command).expect("must not be refused");
+    }
+
     fn fill(&mut self, topics: u32, partitions: u32) {
-        for topic in 0..topics {
+        for _ in 0..topics {
             self.run(Command::CreateTopic(CreateTopic {
+                name: TopicName::new(&format!("t{}", self.index)).expect("a legal name"),
+                id_bits: self.index.into(),
+                time: UnixMillis(7),
+                partitions,
                 partitions_per_shard_max: 10_000,
-                ..create(&format!("t{topic}"), partitions)
+                settings: TopicSettings::default(),
+                replication: ReplicationFactor::Cluster,
             }));
         }
     }
 
     fn let_join(&mut self, node: u32, shards: u16) {
-        self.run(join(node, node, shards).into());
+        self.run(
+            Reshape::Join(Join { member: member(node, shards), peers: address(node), takes_share: true })
+                .into(),
+        );
         self.run(Command::SetAway { node: NodeId(node), away: false });
     }
 
     fn put_in_rack(&mut self, node: u32, rack: u32) {
-        self.run(Command::Announce(Announcement { rack: rack.to_string(), ..announcement(node) }));
+        let Member { id, directory, batch_bytes_max, .. } = member(node, 1);
+        let addresses = Addresses { peers: address(node), native: address(node), kafka: Vec::new() };
+        self.run(Command::Announce(Announcement {
+            node: id,
+            directory,
+            batch_bytes_max,
+            rack: rack.to_string(),
+            addresses,
+        }));
     }
 
     /// Each partition has one byte, and the load of a `look` or none.
@@ -64,7 +115,9 @@ impl Group {
     /// Gives the replicas that were copied.
     fn carry_out(&mut self, facts: &Facts) -> u64 {
         let steps = self.begin(facts);
-        self.run(self.finish());
+        let view = self.machine.view();
+        let moves = view.partitions().filter_map(|one| Some((one.group, one.moving.as_ref()?.ticket)));
+        self.run(Reshape::FinishMoves(moves.collect()).into());
         steps.iter().map(|step| step.bytes).sum()
     }
 
@@ -106,9 +159,13 @@ fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay
             );
         }
         assert!(group.sums(3, Replica::place).chunks(4).all(is_within_one));
-        for look in 0..5 {
-            assert_eq!(group.begin(&group.facts(true, Some(look))), [], "{nodes} nodes, look {look}");
-        }
+        assert_eq!(group.begin(&group.facts(true, Some(0))), [], "the same load asks for nothing more");
+        // What lay just within the tolerance may be seen just beyond it, once.
+        let again: u64 = (1..20).map(|look| group.carry_out(&group.facts(true, Some(look)))).sum();
+        assert!(
+            again <= 30,
+            "{nodes} nodes: 19 more balances on loads that waver copy {again} of 3,000 replicas"
+        );
     }
 }
 
@@ -131,7 +188,7 @@ fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
     assert_eq!(group.carry_out(&group.facts(true, None)), 30);
     assert_eq!(group.held(), [60, 60, 30, 30]);
-    group.create("new", 2);
+    group.fill(1, 2);
     assert_eq!(group.held()[..2], [62, 62]);
 }
 

@@ -1,4 +1,4 @@
-//! Where replicas had better lie, and who had better lead: a plan, made from the metadata and from what partitions weigh. Pure.
+//! Where replicas had better lie, and who had better lead: a plan, made from the metadata and from what partitions weigh.
 //!
 //! First what must be: replicas leave nodes that are dead or shall be emptied, and partitions get as many as they shall have.
 //! Then, where a balance is asked for: racks, replicas by node, leaders by node, replicas by core.
@@ -9,6 +9,8 @@
 mod even;
 mod layout;
 mod mend;
+#[cfg(test)]
+mod tests;
 
 use crate::metadata::{MetadataView, Node, NodeState, Places};
 use even::Level;
