@@ -1,6 +1,7 @@
 //! The words of `flumen bench`: verbs and their settings. Values only; it must never open or measure anything.
 
 use clap::{Args, Subcommand};
+use flumen_model::units;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ pub enum Verb {
     /// A steady open load for minutes: the far percentiles and the longest stalls with their causes.
     Soak {
         /// How long.
-        #[arg(value_name = "MINUTES", value_parser = clap::value_parser!(u32).range(1..=10_080))]
+        #[arg(value_name = "MINUTES", value_parser = minutes)]
         minutes: u32,
         /// Requests a second, of one record of 256 bytes each.
         #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
@@ -124,11 +125,22 @@ Examples:
 pub struct CpuList(pub Vec<usize>);
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| format!("'{text}' is no number of seconds"))?;
+    let seconds: f64 = text
+        .parse()
+        .ok()
+        .or(units::millis(text).map(|ms| ms as f64 / 1000.0))
+        .ok_or_else(|| format!("'{text}' is no number of seconds"))?;
     match seconds {
         0.01..=3600.0 => Ok(Duration::from_secs_f64(seconds)),
         _ => Err("a part runs 0.01 to 3600 seconds".into()),
     }
+}
+
+fn minutes(text: &str) -> Result<u32, String> {
+    let minutes = text.parse().ok().or(units::millis(text).and_then(|ms| (ms / 60_000).try_into().ok()));
+    minutes
+        .filter(|minutes| (1..=10_080).contains(minutes))
+        .ok_or_else(|| "a soak runs 1 minute to 7d".into())
 }
 
 fn cpus(text: &str) -> Result<CpuList, String> {

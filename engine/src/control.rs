@@ -304,7 +304,7 @@ impl<H: Host> Shard<H> {
             tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
         }
         if control.metadata.is_damaged() {
-            let message = "the node's own metadata are damaged: see `flumen check`, then restore the directory from a copy";
+            let message = "the node's own metadata are damaged: see `flumen check`, then restore the directory from a copy (docs/operate.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ack;
+pub mod backup;
 pub mod balance;
 pub mod control;
 pub mod figures;

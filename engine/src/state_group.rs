@@ -41,7 +41,7 @@ pub trait StateMachine {
 fn damaged() -> Error {
     Error::new(
         Code::Corrupt,
-        "what the node keeps of its own here is damaged: see `flumen check`; restore it from a copy",
+        "what the node keeps of its own here is damaged: see `flumen check`; restore it from a copy (docs/operate.md)",
     )
 }
 

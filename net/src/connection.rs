@@ -38,6 +38,10 @@ pub(crate) struct Connection<H: Host> {
     /// Queues of which somebody has records over this connection, whose number is no other's.
     pub(crate) lent_from: RefCell<BTreeSet<GroupId>>,
     pub(crate) line: u64,
+    /// Whether it has said that it reads under a name.
+    pub(crate) is_reader: Cell<bool>,
+    /// What a backup is fetching, and where its records end.
+    pub(crate) copied: Cell<Option<(Bytes, flumen_model::Offset)>>,
     /// Wakes the writer.
     writable: Notify,
     /// Wakes whoever waits for the queue to shrink: the reader and the pusher.
@@ -76,6 +80,8 @@ impl<H: Host> Connection<H> {
             followed: RefCell::default(),
             lent_from: RefCell::default(),
             line,
+            is_reader: Cell::new(false),
+            copied: Cell::new(Some(Default::default())),
             writable: Notify::new(),
             drained: Notify::new(),
             pushable: Notify::new(),

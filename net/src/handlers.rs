@@ -2,6 +2,7 @@
 //! runs in a task of its own and keeps its place among the replies.
 
 use crate::connection::Connection;
+use crate::copy::PIECE_BYTES_MAX;
 use crate::elsewhere::Place;
 use crate::reader::unexpected;
 use bytes::{Bytes, BytesMut};
@@ -9,11 +10,8 @@ use flumen_cores::{
     AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, GrowTopic, NewProducer,
     OffsetsByTime, only,
 };
-use flumen_engine::groups::{
-    CommitOffsets, CommittedOffset, DeleteGroups, DescribeGroups, FetchOffsets, ListGroups,
-};
+use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::{self, Topic};
-use flumen_engine::positions;
 use flumen_io::Host;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -155,7 +153,10 @@ impl<H: Host> Connection<H> {
             AnyRequest::ListSubscriptions(_) => {
                 Ok(reply::<ListSubscriptionsRequest>(correlation, &self.list_subscriptions().await?))
             }
-            AnyRequest::CommitPositions(request) => {
+            AnyRequest::CommitPositions(CommitPositionsRequest { subscription, positions }) => {
+                // Of no member: it counts while the group of that name has none.
+                let request =
+                    CommitAsMemberRequest { subscription, member: String::new(), epoch: -1, positions };
                 self.commit_positions(request).await?;
                 Ok(reply::<CommitPositionsRequest>(correlation, &Empty))
             }
@@ -166,19 +167,41 @@ impl<H: Host> Connection<H> {
                 deleted.into_iter().collect::<Result<()>>()?;
                 Ok(reply::<DeleteSubscriptionRequest>(correlation, &Empty))
             }
+
+            other => Box::pin(self.answer_first(slot, correlation, other)).await,
+        }
+    }
+
+    /// Rare requests that only shard 0 answers.
+    async fn answer_first(
+        self: &Rc<Self>,
+        slot: u64,
+        correlation: u32,
+        request: AnyRequest,
+    ) -> Result<Vec<Bytes>> {
+        self.shard.control_or_refuse()?;
+        match request {
             AnyRequest::InitProducer(_) => {
-                self.shard.control_or_refuse()?;
                 let producer_id = self.router.ask_controller(NewProducer).await?;
                 let body = InitProducerReply { producer_id, producer_epoch: 0 };
                 Ok(reply::<InitProducerRequest>(correlation, &body))
             }
-            other => Box::pin(self.answer_order(correlation, other)).await,
-        }
-    }
-
-    async fn answer_order(&self, correlation: u32, request: AnyRequest) -> Result<Vec<Bytes>> {
-        self.shard.control_or_refuse()?;
-        match request {
+            AnyRequest::Heartbeat(request) => {
+                Ok(reply::<HeartbeatRequest>(correlation, &self.heartbeat(request).await?))
+            }
+            AnyRequest::CommitAsMember(request) => {
+                self.commit_positions(request).await?;
+                Ok(reply::<CommitAsMemberRequest>(correlation, &Empty))
+            }
+            AnyRequest::Readers(request) => {
+                Ok(reply::<ReadersRequest>(correlation, &self.readers(request).await?))
+            }
+            AnyRequest::Copy(request) => {
+                self.wait_turn(slot, PIECE_BYTES_MAX).await;
+                let answer = self.copy(request).await;
+                self.fetched(PIECE_BYTES_MAX);
+                Ok(reply::<CopyRequest>(correlation, &answer?))
+            }
             AnyRequest::Order(request) => {
                 let progress = self.router.ask_controller(request.order).await?;
                 Ok(reply::<OrderRequest>(correlation, &OrderReply { progress }))
@@ -200,6 +223,10 @@ impl<H: Host> Connection<H> {
 
     async fn create_topic(&self, request: CreateTopicRequest) -> Result<CreateTopicReply> {
         let CreateTopicRequest { name, partitions, settings } = request;
+        let partitions = match partitions {
+            0 if self.version >= VERSION_ORDERS => self.shard.limits().default_partitions,
+            asked => asked,
+        };
         let create = CreateTopic { name: name.clone(), partitions, replicas: -1, settings, rehearse: false };
         self.change(create).await?;
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted again meanwhile");
@@ -333,68 +360,6 @@ impl<H: Host> Connection<H> {
         partition.unwatch(watch);
         let head = FetchReplyHead::new(partition.high_watermark(), partition.log_start());
         Ok(fetch_reply(correlation, head, result?))
-    }
-
-    async fn commit_positions(&self, request: CommitPositionsRequest) -> Result<()> {
-        let view = self.shard.view();
-        let entry = |position: Position| {
-            let home = view.home(position.group).ok_or_else(|| {
-                let message = format!("there is no group {}: refresh the metadata", position.group);
-                Error::new(Code::UnknownTopic, message)
-            })?;
-            Ok(positions::Entry {
-                topic: home.topic,
-                partition: home.partition,
-                offset: position.offset,
-                leader_epoch: i32::try_from(position.leader_epoch).unwrap_or(i32::MAX),
-                metadata: position.metadata.into(),
-            })
-        };
-        let entries = request.positions.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
-        // A consumer of no group: its commits count while the group of that name has no members.
-        let commit = CommitOffsets {
-            group: request.subscription,
-            generation: -1,
-            member: String::new(),
-            instance: None,
-            is_native: true,
-            offsets: entries,
-        };
-        self.router.ask_groups(commit).await
-    }
-
-    async fn fetch_positions(&self, request: FetchPositionsRequest) -> Result<FetchPositionsReply> {
-        self.shard.control_or_refuse()?;
-        let name = request.subscription;
-        let committed = self.router.ask_groups(FetchOffsets { group: name.clone(), of: None }).await?;
-        if committed.is_empty() {
-            // A group without positions is told from none.
-            let asked = DescribeGroups { groups: vec![name.clone()] };
-            only(self.router.ask_groups(asked).await?).map_err(|error| match error.code {
-                Code::UnknownSubscription => {
-                    let message = format!("there is no subscription {name}: it begins with its first commit");
-                    Error::new(error.code, message)
-                }
-                _ => error,
-            })?;
-        }
-        let view = self.shard.view();
-        let position = |CommittedOffset { topic, partition, position }| {
-            Some(CommittedPosition {
-                group: view.topic_by_id(topic)?.partition(partition)?.group,
-                offset: position.offset,
-                leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),
-                commit_time: position.time,
-                metadata: position.metadata.into(),
-            })
-        };
-        Ok(FetchPositionsReply { positions: committed.into_iter().filter_map(position).collect() })
-    }
-
-    async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {
-        self.shard.control_or_refuse()?;
-        let groups = self.router.ask_groups(ListGroups).await?;
-        Ok(ListSubscriptionsReply { names: groups.into_iter().map(|one| one.group.into()).collect() })
     }
 }
 

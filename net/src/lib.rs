@@ -5,7 +5,9 @@
 
 mod acceptor;
 mod connection;
+mod copy;
 mod elsewhere;
+mod groups;
 mod handlers;
 mod linger;
 mod outgoing;

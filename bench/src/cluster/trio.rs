@@ -20,7 +20,7 @@ use flumen_model::error::{Code, Error, Result};
 use flumen_model::limits::Limits;
 use flumen_wire::{MetadataRequest, ReplicasRequest};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
@@ -192,6 +192,30 @@ impl Trio {
                     ..Sample::default()
                 }),
                 (_, false) => Ok(sample),
+            }
+        }))
+    }
+
+    /// A part that runs while `flumen backup` copies into a directory.
+    pub(crate) fn beside_backup(self: Arc<Self>, part: Box<dyn Part>, dir: PathBuf) -> Box<dyn Part> {
+        Box::new(RunAs::new(part, move |part, length| {
+            let at = |error| failed("the backup cannot be run", error);
+            let server = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives()[0].to_string();
+            let mut command = std::process::Command::new(std::env::current_exe().map_err(at)?);
+            let mut backup = command.args(["backup", "--server", &server]).arg(&dir).spawn().map_err(at)?;
+            let sample = wait_until("records are copied", || Ok(dir.join("shard-00/t").exists()))
+                .and_then(|()| part.run(length));
+            let ended = backup.try_wait();
+            backup
+                .kill()
+                .and_then(|()| backup.wait())
+                .and_then(|_| std::fs::remove_dir_all(&dir))
+                .map_err(at)?;
+            match ended.map_err(at)? {
+                None => sample,
+                Some(_) => {
+                    Err(Error::new(Code::Timeout, "the backup was over before the measurement: run it again"))
+                }
             }
         }))
     }

@@ -54,7 +54,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         let part = scene.produce("one_slow", SINGLE, Press::Window);
         parts.push(trio.beside_slow(part, SINGLE, LATE));
     }
-    if common.wants(&["still", "moving", "full", "full_moving", "moved"]) {
+    if common.wants(&["still", "moving", "full", "full_moving", "moved", "backed_up"]) {
         let (trio, scene) = start("four", Setup::WithFourth)?;
         trio.stock(&MOVED, common.seconds)?;
         let beside = |name, load, counts_moved| {
@@ -65,6 +65,10 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
             scene.produce("full", TURN, Press::Window),
             beside("full_moving", TURN, false),
             beside("moved", TURN, true),
+            trio.clone().beside_backup(
+                scene.produce("backed_up", SINGLE, Press::Window),
+                stage.path().join("backup"),
+            ),
         ]);
     }
     parts.push(Box::new(Failover::new(stage, members)));
@@ -82,6 +86,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
             Limit::at_most("one_filled", Figure::P99, 3.0, "replicated"),
             Limit::at_most("one_slow", Figure::P99, 1.3, "all_well"),
             Limit::at_most("moving", Figure::P99, 3.0, "still"),
+            Limit::at_most("backed_up", Figure::P99, 3.0, "still"),
             Limit::at_most("full_moving", Figure::P99, 3.0, "full"),
             Limit::at_least(
                 "moved",

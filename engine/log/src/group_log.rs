@@ -211,6 +211,10 @@ impl<H: Host> GroupLog<H> {
         self.life.get()
     }
 
+    pub(crate) fn set_state(&self, state: GroupState) {
+        *self.state.borrow_mut() = state;
+    }
+
     pub(crate) fn set_hard_state(&self, hard_state: HardState) {
         self.state.borrow_mut().hard_state = hard_state;
     }

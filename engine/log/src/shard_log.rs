@@ -3,6 +3,7 @@
 //! It decides no offsets and no acks: durable Readys go up through [`LogEvents`].
 
 mod checkpointer;
+mod copy;
 mod fill;
 mod install;
 mod large;

@@ -31,7 +31,7 @@ pub struct Superblock {
     pub format_version: u32,
     /// The oldest format version whose readers may open the directory.
     pub reader_version_min: u32,
-    /// The format that may be written: raised by an explicit `finalize` only, so that a rollback works.
+    /// The format that may be written: 1 in every release so far, which have features instead.
     pub finalized_version: u32,
     /// Features in use that a reader must know.
     pub features: u64,
@@ -39,7 +39,7 @@ pub struct Superblock {
     pub directory_id: Uuid,
     /// The cluster; nil for a node of its own.
     pub cluster_id: Uuid,
-    /// The node's name.
+    /// Empty, or which node this began as a backup of.
     pub node_name: String,
     /// Shards of the node, fixed when it was formatted.
     pub shards: u16,
@@ -227,7 +227,7 @@ impl Superblock {
                 return Ok(None);
             }
             let message = format!(
-                "both copies of the superblock in {} are damaged: restore super.A or super.B from a backup",
+                "both copies of the superblock in {} are damaged: restore the directory from a backup (docs/operate.md)",
                 dir.display()
             );
             return Err(Error::new(Code::Corrupt, message));

@@ -16,6 +16,7 @@ mod pieces;
 pub mod records;
 mod time;
 pub mod topic;
+pub mod units;
 mod varint;
 
 pub use error::{Code, Error, Kind, Result};

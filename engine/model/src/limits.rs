@@ -108,6 +108,8 @@ pub struct Limits {
     pub replace_after_ms: u64,
     /// Replicas of topics that name no number, as far as there are nodes: 1 or 3.
     pub default_replicas: usize,
+    /// Their partitions.
+    pub default_partitions: u32,
     /// A node that joins, or comes back emptied, takes its share without an order.
     pub auto_balance: bool,
     /// Free bytes below which a warning is logged.
@@ -157,6 +159,7 @@ impl Limits {
             moving_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
             default_replicas: REPLICAS_MAX,
+            default_partitions: 1,
             auto_balance: true,
             disk_warn_bytes: 8 << 30,
             disk_refuse_bytes: 2 << 30,

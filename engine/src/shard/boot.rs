@@ -221,7 +221,7 @@ impl<H: Host> Shard<H> {
                 return Err(Error::new(
                     Code::Corrupt,
                     "the state of the node's own metadata is lost, and nothing else says which topics there are: \
-                     restore the directory from a copy",
+                     restore the directory from a copy (docs/operate.md)",
                 ));
             }
             shard.control = Some(shard.control_of(state_groups, machines, own, &config.members));

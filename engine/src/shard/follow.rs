@@ -154,7 +154,7 @@ impl<H: Host> Shard<H> {
         if !is_cluster {
             let message = format!(
                 "group {} is here, and the node's own metadata do not know of it: their newest part is lost; restore the \
-                 directory from a copy",
+                 directory from a copy (docs/operate.md)",
                 first.group()
             );
             return Err(Error::new(Code::Corrupt, message));

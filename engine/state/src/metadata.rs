@@ -5,6 +5,7 @@
 //! Other cores follow through a [`MetadataView`], which costs one pointer to share: what shall be there and what shall go
 //! is read from it.
 
+mod alone;
 mod apply;
 mod command;
 mod factor;

@@ -10,6 +10,12 @@
 //! nodes did meanwhile. A record that fails with `Timeout` may be in the log or not; any other error says that it is not,
 //! unless it was sent before over a connection that was lost.
 //!
+//! **Flush before you end.** A record is safe once its delivery has said so. Await each one, or [`Producer::flush`]: what is on its
+//! way when the producer is dropped, or the process ends, may be lost.
+//!
+//! Workers share a topic as members of a group: [`Client::group`]. Nodes that do not answer are tried again without end, which is
+//! logged through `tracing`; [`Client::ping`] finds a wrong address at once.
+//!
 //! What a subscriber promises: each record of a partition once, in order, without a gap, over all losses of
 //! connections. What was read and not committed under the subscription's name comes again after a restart.
 //!
@@ -37,7 +43,7 @@ mod tokio_face;
 
 pub use crate::core::admin::{Subscription, TopicDescription};
 pub use crate::core::producer::ProducerSettings;
-pub use crate::core::subscriber::{OutOfRange, Start, SubscriberSettings};
+pub use crate::core::subscriber::{GroupSettings, OutOfRange, Start, SubscriberSettings};
 pub use crate::core::worker::WorkerSettings;
 pub use flumen_model as model;
 pub use flumen_wire as wire;

@@ -1,6 +1,8 @@
-//! How a client behaves: names, waits and seeds. Values only.
+//! How a client behaves: names, waits and seeds.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
+use uuid::Uuid;
 
 /// What all faces of a client share.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +21,7 @@ pub struct Settings {
     /// The longest wait before another try.
     pub backoff_max: Duration,
     /// Where the client's chance begins: jitter of waits, partitions of records without a key. Clients with different
-    /// seeds do not come back all at once.
+    /// seeds do not come back all at once. By default it is drawn.
     pub seed: u64,
 }
 
@@ -32,7 +34,16 @@ impl Default for Settings {
             delivery_timeout: Duration::from_secs(120),
             backoff_min: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),
-            seed: 0,
+            seed: random(),
         }
     }
+}
+
+fn random() -> u64 {
+    RandomState::new().hash_one(std::process::id())
+}
+
+/// Not from the seed: members with the same settings are still two.
+pub(crate) fn member_id() -> Uuid {
+    Uuid::from_u64_pair(random(), random())
 }

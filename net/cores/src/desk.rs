@@ -10,6 +10,7 @@ mod inquiries;
 mod letters;
 mod orders;
 mod queue;
+pub(crate) mod readers;
 mod share;
 
 pub use fetch::REFUSED_WAIT;
@@ -41,6 +42,7 @@ pub struct Desk<H: Host> {
     /// Fetches that wait for records.
     fetches: RefCell<BTreeMap<Ticket, Rc<Waiting>>>,
     ahead: Ahead,
+    readers: RefCell<readers::Readers>,
     /// Of the controller: how far its moves are, and in which version of the metadata.
     pub(crate) progress: RefCell<Option<(u64, Progress)>>,
 }
@@ -54,6 +56,7 @@ impl<H: Host> Desk<H> {
             appends: LocalQueue::unbounded(),
             fetches: RefCell::default(),
             ahead: Ahead::default(),
+            readers: RefCell::default(),
             progress: RefCell::default(),
         })
     }

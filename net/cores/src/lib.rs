@@ -21,6 +21,7 @@ mod router;
 mod share;
 mod steward;
 
+pub use desk::readers::{NoteReader, READER_TOLD_EVERY};
 pub use desk::{Desk, REFUSED_WAIT};
 pub use fetching::{FetchBounds, Ticket, only};
 pub use leaders::{Leaders, Witness};

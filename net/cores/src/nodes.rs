@@ -292,6 +292,7 @@ fn may_repeat(request: &AnyRequest) -> bool {
         | AnyRequest::ChangeMetadata(_)
         | AnyRequest::MetadataVersion(_)
         | AnyRequest::Order(_)
+        | AnyRequest::NoteReader(_)
         | AnyRequest::Reassign(_) => true,
         AnyRequest::Groups(ask) => matches!(
             ask,

@@ -164,6 +164,7 @@ kinds! {
     38 MetadataVersion;
     39 Order;
     40 Reassign;
+    41 NoteReader;
     Groups {
         64 JoinGroup;
         65 SyncGroup;

@@ -2,6 +2,7 @@
 //! its own answer; a refusal is the engine's error, from whose code every protocol makes its own number. A new one gets its
 //! row below, and a number in `parcel.rs`.
 
+use crate::NoteReader;
 use crate::desk::Desk;
 use crate::fetching::Ticket;
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
@@ -305,6 +306,7 @@ requests! {
     // Of the controller.
     Order(Order) -> Progress, by order;
     Reassign(Reassign) -> Vec<Result<()>>, by reassign;
+    NoteReader(NoteReader) -> u64, by note_reader;
     CreateTopic(CreateTopic) -> (), by create_topic;
     GrowTopic(GrowTopic) -> (), by grow_topic;
     AlterTopic(AlterTopic) -> (), by alter_topic;

@@ -1,6 +1,8 @@
 //! The command line: every verb and flag, its help and its examples. It says what was asked and does nothing.
 
 pub(crate) mod cluster;
+mod hints;
+pub(crate) mod manual;
 pub(crate) mod node;
 pub(crate) mod records;
 pub(crate) mod topic;
@@ -16,7 +18,7 @@ use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
 use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
-use node::{CheckArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
+use node::{BackupArgs, CheckArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
 use records::{ConsumeArgs, ProduceArgs};
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -35,8 +37,8 @@ use topic::{QueueCommand, SubscriptionCommand, TopicCommand};
     subcommand_required = true
 )]
 pub(crate) struct Cli {
-    /// The node to ask, as host:port; of a cluster several, with commas between [default: 127.0.0.1:9644].
-    #[arg(id = "node", long = "server", global = true, value_name = "ADDR")]
+    /// The node to ask: host, port or host:port; several with commas between [default: $FLUMEN_SERVER, or 127.0.0.1:9644].
+    #[arg(id = "node", short = 'b', short_alias = 's', long = "server", aliases = ["bootstrap-server", "brokers", "broker-list"], global = true, value_name = "ADDR", value_parser = values::servers)]
     pub(crate) node: Option<Servers>,
     /// Print JSON instead of text.
     #[arg(id = "print_json", long = "json", global = true)]
@@ -48,8 +50,14 @@ pub(crate) struct Cli {
 
 impl Cli {
     /// The nodes to ask, one after the other until one answers.
-    pub(crate) fn servers(&self) -> Servers {
-        self.node.clone().unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)).into())
+    pub(crate) fn servers(&self) -> flumen_model::Result<Servers> {
+        match (&self.node, std::env::var_os("FLUMEN_SERVER").filter(|text| !text.is_empty())) {
+            (Some(given), _) => Ok(given.clone()),
+            (None, Some(text)) => values::servers(&text.to_string_lossy()).map_err(|error| {
+                flumen_model::Error::new(error.code, format!("FLUMEN_SERVER: {}", error.message))
+            }),
+            (None, None) => Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, NATIVE_PORT)).into()),
+        }
     }
 }
 
@@ -61,7 +69,7 @@ pub(crate) enum Command {
     /// See it work: a node, a topic, records in and out.
     Quickstart(QuickstartArgs),
     /// Make, list, describe, change, trim and delete topics.
-    #[command(subcommand)]
+    #[command(subcommand, alias = "topics")]
     Topic(TopicCommand),
     /// What only queues have: topics made with --queue, whose records go once they are taken.
     #[command(subcommand)]
@@ -70,14 +78,16 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Read records as lines.
     Consume(ConsumeArgs),
-    /// List, describe, move and delete named subscriptions.
-    #[command(subcommand)]
+    /// List, describe, move and delete groups and named subscriptions.
+    #[command(subcommand, visible_alias = "group", aliases = ["groups", "subscriptions"])]
     Subscription(SubscriptionCommand),
     /// Show what a running node is doing.
     Status,
     /// Show the nodes of a cluster; balance, empty and remove them.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Copy a running node or cluster into a directory that a node can start from.
+    Backup(BackupArgs),
     /// Look for damage in a data directory.
     Check(CheckArgs),
     /// Give up damaged records, so that the rest is served again.
@@ -94,6 +104,18 @@ pub(crate) enum Command {
         mut_arg("server", |arg| arg.long("load").hide(true))
     )]
     Bench(BenchArgs),
+    /// Print what a shell needs to complete verbs and flags.
+    #[command(alias = "completions")]
+    Completion {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages of all verbs into a directory.
+    Man {
+        /// Such as /usr/local/share/man/man1.
+        #[arg(value_name = "DIR", value_parser = crate::config::units::path)]
+        directory: std::path::PathBuf,
+    },
 }
 
 /// The command line, or clap's answer to it: help, version, or what is wrong.
@@ -101,6 +123,8 @@ pub(crate) fn parse(
     args: impl IntoIterator<Item = impl Into<std::ffi::OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(name_report(args.into_iter().map(Into::into).collect()))
+        .map_err(hints::add)
+        .and_then(hints::refuse_idle_server)
 }
 
 /// The flag of `bench` for its report as JSON.

@@ -111,8 +111,6 @@ pub(crate) struct Config {
     pub(crate) broker_per_core: bool,
     /// Topics are created by being asked for.
     pub(crate) auto_create_topics: bool,
-    /// Partitions of a topic whose creator does not say how many.
-    pub(crate) default_partitions: u32,
     /// Listening where other machines reach it is allowed.
     pub(crate) insecure: bool,
     /// The processors that run the shards.
@@ -158,7 +156,6 @@ impl Default for Config {
             native_advertised: None,
             broker_per_core: false,
             auto_create_topics: true,
-            default_partitions: 1,
             insecure: false,
             cores: Cores::Auto,
             shards: None,
@@ -209,7 +206,7 @@ impl Loaded {
     pub(crate) fn read(file: Option<&Path>, overrides: &[Override]) -> Result<Loaded> {
         let Some(path) = file else { return Loaded::from_text("", "", overrides) };
         // The one file that is read before there is a host to read it through.
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let bytes = std::fs::read(path).map_err(|error| {
             Error::new(
                 Code::InvalidSetting,
                 format!(
@@ -218,7 +215,8 @@ impl Loaded {
                 ),
             )
         })?;
-        Loaded::from_text(&path.display().to_string(), &text, overrides)
+        let name = path.display().to_string();
+        Loaded::from_text(&name, file::text(&name, &bytes)?, overrides)
     }
 
     /// Like [`Loaded::read`], from the text of a file called `name`.
@@ -296,7 +294,7 @@ impl Config {
                     .to_owned(),
             ),
             (
-                (1..=TOPIC_PARTITIONS_MAX).contains(&self.default_partitions),
+                (1..=TOPIC_PARTITIONS_MAX).contains(&limits.default_partitions),
                 format!("default_partitions must be from 1 to {TOPIC_PARTITIONS_MAX}"),
             ),
             (self.spin_us <= SPIN_US_MAX, format!("spin_us = {} is over {SPIN_US_MAX}", self.spin_us)),

@@ -1,5 +1,5 @@
 //! What an operator's tools ask over HTTP: `/metrics`, `/healthz`, `/readyz`. One thread of its own, off the data
-//! cores, with a runtime of its own; it never wakes a core and never touches records. METRICS.md describes the answers.
+//! cores, with a runtime of its own; it never wakes a core and never touches records. docs/metrics.md describes the answers.
 
 mod lag;
 mod metrics;

@@ -1,5 +1,5 @@
 //! What goes to the terminal: answers on standard output, everything about the work on standard error. An answer is
-//! text for people or JSON for programs (`OUTPUT.md`), never both.
+//! text for people or JSON for programs (`docs/json.md`), never both.
 
 pub(crate) mod progress;
 pub(crate) mod table;
@@ -15,7 +15,7 @@ use std::io::{self, Write};
 pub(crate) enum Form {
     /// For people.
     Text,
-    /// For programs: one JSON object, as `OUTPUT.md` describes it.
+    /// For programs: one JSON object, as `docs/json.md` describes it.
     Json,
 }
 
@@ -57,4 +57,13 @@ pub(crate) fn complain(message: &str) {
 pub(crate) fn fail(error: &Error) -> Exit {
     complain(&error.message);
     Exit::of(error)
+}
+
+/// Whether a person at a terminal says yes.
+pub(crate) fn agrees(question: &str) -> bool {
+    let mut answer = String::new();
+    if io::IsTerminal::is_terminal(&io::stdin()) {
+        let _ = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
+    }
+    ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }

@@ -52,7 +52,7 @@ fn quickstart(args: &QuickstartArgs, form: Form) -> Result<Exit> {
     let cut = if source.cut { ", of which this much is used" } else { "" };
     let (lines, bytes) = (units::counted(source.len(), "line"), units::bytes(source.bytes()));
     say(format!("{:<12}{}{cut}: {lines}, {bytes}, again and again, each with a number", "log", source.name));
-    let node = Node::start(node::directory(args.data.as_deref())?)?;
+    let node = Node::start(node::directory(args.data.as_deref())?, args.native)?;
     let topic = node.topic()?;
     say(format!(
         "{:<12}{} on {}, {}",

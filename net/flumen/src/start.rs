@@ -102,7 +102,7 @@ pub(crate) fn launch(config: &Config) -> Result<Running> {
             listeners: config.kafka_listeners(),
             broker_per_core: config.broker_per_core,
             auto_create_topics: config.auto_create_topics,
-            default_partitions: config.default_partitions,
+            default_partitions: config.limits.default_partitions,
         }),
         cluster: cluster_of(config)?,
         shards,

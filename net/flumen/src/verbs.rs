@@ -2,11 +2,12 @@
 //! decides anything about records.
 
 pub(crate) mod ask;
+mod backup;
 mod bench;
 mod check;
 mod cluster;
 mod consume;
-mod format;
+pub(crate) mod format;
 mod keeper;
 pub(crate) mod lines;
 mod orders;
@@ -19,7 +20,7 @@ mod topic;
 
 pub(crate) use bench::run as bench;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{Cli, Command, manual};
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use flumen_model::Result;
@@ -30,11 +31,14 @@ pub(crate) fn run(cli: &Cli) -> Exit {
 }
 
 fn answer(cli: &Cli) -> Result<Exit> {
-    let (servers, form) = (&cli.servers(), Form::of(cli.json));
+    let (servers, form) = (&cli.servers()?, Form::of(cli.json));
     match &cli.command {
         Command::Topic(command) => topic::run(command, servers, form)?,
         Command::Queue(command) => return queue::run(command, servers, form),
         Command::Subscription(command) => subscription::run(command, servers, form)?,
+        Command::Backup(args) => backup::run(args, servers, form)?,
+        Command::Completion { shell } => print::out(&manual::completion(*shell)),
+        Command::Man { directory } => manual::write_pages(directory)?,
         Command::Status => status::run(servers, form)?,
         Command::Cluster(command) => orders::run(command, servers, form)?,
         Command::Produce(args) => return produce::run(args, servers, form),

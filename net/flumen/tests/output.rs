@@ -1,4 +1,4 @@
-//! `OUTPUT.md` is what `--json` prints: every verb has exactly the keys that stand there.
+//! `docs/json.md` is what `--json` prints: every verb has exactly the keys that stand there.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-const DOCUMENT: &str = include_str!("../OUTPUT.md");
+const DOCUMENT: &str = include_str!("../../../docs/json.md");
 
 /// The keys of each verb, those of lists within behind them.
 fn documented() -> BTreeMap<String, BTreeSet<String>> {
@@ -57,6 +57,7 @@ fn every_verb_prints_exactly_the_keys_that_are_documented() {
         ("topic create", &["jobs", "--queue"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),
+        ("backup", &[directory.path().join("copy").to_str().unwrap()]),
     ] {
         let args: Vec<&str> = verb.split(' ').chain(more.iter().copied()).collect();
         see(verb, &node.json(&args));

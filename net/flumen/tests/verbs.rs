@@ -1,34 +1,16 @@
-//! The verbs against a real node: what goes in comes out, what is wrong is said, and `--json` is what `OUTPUT.md`
+//! The verbs against a real node: what goes in comes out, what is wrong is said, and `--json` is what `docs/json.md`
 //! says.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
 
-use common::{FLUMEN, Node, lines, said, send_signal};
+use common::{FLUMEN, Node, lines, node, numbers, said, send_signal, sorted};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-
-/// A node with an empty directory of its own.
-fn node() -> (tempfile::TempDir, Node) {
-    let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(&directory.path().join("data"));
-    (directory, node)
-}
-
-/// `from..=to`, one a line.
-fn numbers(from: u32, to: u32) -> String {
-    (from..=to).map(|number| format!("{number}\n")).collect()
-}
-
-fn sorted(text: &str) -> Vec<u32> {
-    let mut all: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
-    all.sort_unstable();
-    all
-}
 
 #[test]
 fn every_line_comes_back_as_a_record_in_the_order_of_its_partition() {
@@ -56,7 +38,7 @@ fn a_text_comes_back_byte_for_byte_whatever_is_in_it() {
     for compression in ["none", "gzip", "snappy", "lz4", "zstd"] {
         node.ok(&["topic", "create", compression]);
         let path = file.to_str().unwrap();
-        node.ok(&["produce", compression, "--file", path, "--compression", compression]);
+        node.ok(&["produce", compression, "--raw", "--file", path, "--compression", compression]);
         let back = node.run(&["consume", compression, "--from", "start", "--to-end"]);
         assert!(back.stdout == text, "{compression}: {}", said(&back));
     }

@@ -112,7 +112,7 @@ pub(crate) async fn open_taken<H: Host>(
     let superblock = match Superblock::load(host, &config.data).await? {
         Some(superblock) => superblock,
         None if config.require_existing => return Err(no_node(&config.data, true)),
-        None => format(host, config, progress).await?,
+        None => format(host, config, String::new(), progress).await?,
     };
     Ok(Found { superblock, lock })
 }
@@ -173,9 +173,10 @@ fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     }
 }
 
-async fn format<H: Host>(
+pub(crate) async fn format<H: Host>(
     host: &H,
     config: &NodeConfig,
+    node_name: String,
     progress: impl FnMut(u64, u64),
 ) -> Result<Superblock> {
     let bits = (u128::from(host.entropy()) << 64) | u128::from(host.entropy());
@@ -188,10 +189,10 @@ async fn format<H: Host>(
         features: 0,
         directory_id: uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid(),
         cluster_id: Uuid::nil(),
-        node_name: String::new(),
+        node_name,
         shards: config.shards.max(1),
         journal_files: JOURNAL_FILES as u32,
-        journal_file_bytes: journal_bytes / JOURNAL_FILES as u64,
+        journal_file_bytes: journal_bytes / (JOURNAL_FILES * BLOCK_BYTES) as u64 * BLOCK_BYTES as u64,
         created_ms: host.wall_ms(),
         member: None,
     };

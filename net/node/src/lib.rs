@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod assembly;
+pub mod backup;
 pub mod check;
 mod cluster;
 mod directory;

@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, ProducerId, Result, ShardId, TopicId, UnixMillis};
 use uuid::Uuid;
-use zerocopy::little_endian::{I16, I64, U16, U32, U64};
+use zerocopy::little_endian::{I16, I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 /// The bytes of a body that are not read yet.
@@ -99,6 +99,7 @@ number! {
     u32 = U32, |own: &u32| U32::new(*own), |wire: U32| Ok(wire.get());
     u64 = U64, |own: &u64| U64::new(*own), |wire: U64| Ok(wire.get());
     i16 = I16, |own: &i16| I16::new(*own), |wire: I16| Ok(wire.get());
+    i32 = I32, |own: &i32| I32::new(*own), |wire: I32| Ok(wire.get());
     bool = u8, |own: &bool| u8::from(*own), flag;
     GroupId = U64, |own: &GroupId| U64::new(own.0), |wire: U64| Ok(GroupId(wire.get()));
     Offset = U64, |own: &Offset| U64::new(own.0), |wire: U64| Ok(Offset(wire.get()));
@@ -123,6 +124,19 @@ fn flag(wire: u8) -> Result<bool> {
     match wire {
         0 | 1 => Ok(wire == 1),
         other => Err(malformed(format!("a yes or no is {other}; it must be 0 or 1"))),
+    }
+}
+
+impl Field for Bytes {
+    const BYTES_MIN: usize = 4;
+
+    fn put(&self, out: &mut BytesMut) {
+        out.put_u32_le(count_of(self.len()));
+        out.put_slice(self);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Bytes> {
+        reader.bytes().map(|bytes| reader.body.slice_ref(bytes))
     }
 }
 

@@ -202,6 +202,14 @@ kinds! {
         GrowTopic = 27, GrowTopicRequest => MetadataVersion, Answered, First;
         /// Where the replicas of a topic's partitions are.
         Replicas = 28, ReplicasRequest => ReplicasReply, Answered, First;
+        /// A member of a group says what it has, and hears what it shall have.
+        Heartbeat = 29, HeartbeatRequest => HeartbeatReply, Answered, First;
+        /// Keeps a member's positions.
+        CommitAsMember = 30, CommitAsMemberRequest => Empty, Answered, First;
+        /// Who reads under a name.
+        Readers = 31, ReadersRequest => ReadersReply, Answered, First;
+        /// State and records of a group, for a backup.
+        Copy = 32, CopyRequest => CopyReply, Answered, First;
     }
     pushes {
         /// Batches of a subscription; the correlation is its handle.
@@ -239,9 +247,14 @@ impl FrameKind {
         match self {
             FrameKind::Routes | FrameKind::Led => VERSION_FOLLOWING,
             FrameKind::Take | FrameKind::Settle | FrameKind::DescribeQueues => VERSION_QUEUES,
-            FrameKind::Order | FrameKind::Recover | FrameKind::GrowTopic | FrameKind::Replicas => {
-                VERSION_ORDERS
-            }
+            FrameKind::Order
+            | FrameKind::Recover
+            | FrameKind::GrowTopic
+            | FrameKind::Replicas
+            | FrameKind::Heartbeat
+            | FrameKind::CommitAsMember
+            | FrameKind::Readers
+            | FrameKind::Copy => VERSION_ORDERS,
             _ => VERSION_MIN,
         }
     }

@@ -92,7 +92,7 @@ fn check(header: &FileHeader, slot: usize, spec: &JournalSpec) -> Result<()> {
     let path = spec.file_path(slot);
     let foreign = |is: String, wanted: String| {
         let message = format!(
-            "{} belongs to {is}, but this is {wanted}: put the right file back or restore the directory",
+            "{} belongs to {is}, but this is {wanted}: put the right file back or restore the directory (docs/operate.md)",
             path.display()
         );
         Err(Error::new(Code::Corrupt, message))
@@ -132,7 +132,7 @@ fn live_stretches(
     for (_, (head, header)) in live {
         if header.seq - seq > spec.files as u64 * 2 {
             let message = format!(
-                "journal files number {seq} to {} are missing in {}: put them back or restore the directory",
+                "journal files number {seq} to {} are missing in {}: put them back or restore the directory (docs/operate.md)",
                 header.seq - 1,
                 spec.dir.display()
             );

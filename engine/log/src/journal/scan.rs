@@ -74,7 +74,8 @@ pub(crate) async fn open_files<H: Host>(
         }
     }
     if files.is_empty() {
-        let message = format!("{} holds no journal files: restore or format it", spec.dir.display());
+        let message =
+            format!("{} holds no journal files: restore (docs/operate.md) or format it", spec.dir.display());
         return Err(Error::new(Code::Corrupt, message));
     }
     Ok(files)

@@ -123,7 +123,7 @@ impl<H: Host> ShardLog<H> {
 }
 
 /// The batches of some runs, if they are whole, sound and in order within a range.
-fn checked(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
+pub(super) fn checked(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
     let refuse = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
     let (mut batches, mut next) = (Vec::new(), from);
     for run in runs {

@@ -1,10 +1,10 @@
 //! Where blocking producers, subscribers and admins come from.
 
-use crate::blocking::{Admin, Producer, Subscriber};
+use crate::blocking::{Admin, Producer, RawConnection, Subscriber};
 use crate::core::producer::ProducerSettings;
-use crate::core::subscriber::SubscriberSettings;
+use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::servers::Servers;
-use crate::settings::Settings;
+use crate::settings::{Settings, member_id};
 use flumen_model::Result;
 
 /// Where nodes are and how to behave towards them. Holds no connection: each producer, subscriber and admin has its own.
@@ -47,14 +47,27 @@ impl Client {
         Client { servers, settings }
     }
 
-    /// A producer. It connects when it first sends.
+    /// Asks each server once, until one answers: else the error says why none does. Everything else waits, and tries again.
+    pub fn ping(&self) -> Result<()> {
+        RawConnection::connect_first(&self.servers, &self.settings).map(drop)
+    }
+
+    /// A producer. It connects when it first sends. Flush before you end: what is on its way then may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.servers, self.settings.clone(), settings)
     }
 
     /// A subscriber. Add topics or partitions to it; it connects when it first reads.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
-        Subscriber::new(&self.servers, self.settings.clone(), settings)
+        Ok(Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?))
+    }
+
+    /// A member of a group: it shares the partitions of some topics with the others, Kafka's consumers among them. It begins where
+    /// the group stopped, waits for topics that are not there yet, and leaves when it is dropped: `commit` before that.
+    /// It is heard of during calls alone: after 45 s without one, others get its partitions.
+    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+        let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
+        Ok(Subscriber::new(&self.servers, engine))
     }
 
     /// An admin. It connects when it is first asked.

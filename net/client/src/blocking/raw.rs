@@ -1,8 +1,11 @@
 //! One bare connection with as many requests in flight as its user likes, for benchmarks and for clients that do
 //! their own routing. It never tries again and never chooses a shard.
 
-use crate::blocking::socket::{failed, is_pause, open_socket, read_some, set_timeout, write_all};
+use crate::blocking::socket::{
+    failed, is_pause, open_socket, read_some, set_timeout, speaks_kafka, write_all,
+};
 use crate::core::connection::{Connection, Event};
+use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::{Buf, BytesMut};
 use flumen_model::{Code, Error, GroupId, Result, ShardId};
@@ -74,6 +77,29 @@ impl RawConnection {
         settings: &Settings,
     ) -> Result<RawConnection> {
         RawConnection::greet(addr, Connection::open_following(&settings.client_id, shard)?, settings)
+    }
+
+    /// Connects to shard 0 of the first server that answers, and says which that is.
+    pub fn connect_first<'a>(servers: &'a Servers, settings: &Settings) -> Result<(&'a str, RawConnection)> {
+        let mut last = None;
+        for server in servers.addresses() {
+            match RawConnection::connect_with(&server[..], Some(ShardId(0)), settings) {
+                Ok(connection) => return Ok((server, connection)),
+                Err(error) => last = Some((server, error)),
+            }
+        }
+        let (server, last) = last.expect("there is a server to ask");
+        let why = match speaks_kafka(server) {
+            true => format!(
+                "{server}: this is Kafka's port, the native one is 9644 unless the node was told otherwise"
+            ),
+            false => last.message.to_string(),
+        };
+        let is_one = servers.addresses().len() == 1;
+        Err(Error::new(
+            last.code,
+            if is_one { why } else { format!("none of {servers} answers; the last: {why}") },
+        ))
     }
 
     fn greet(addr: impl ToSocketAddrs, mut core: Connection, settings: &Settings) -> Result<RawConnection> {

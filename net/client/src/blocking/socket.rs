@@ -88,3 +88,15 @@ pub(crate) fn failed(what: &str, error: &std::io::Error) -> Error {
     }
     Error::new(Code::Closed, format!("the connection could not be {what}: {error}; connect again"))
 }
+
+/// Whether an address answers the question with which Kafka's clients begin.
+pub(crate) fn speaks_kafka(address: &str) -> bool {
+    const WITHIN: Duration = Duration::from_secs(1);
+    /// Length, ApiVersions of version 0, correlation, no client id.
+    const ASKED: &[u8] = b"\0\0\0\x0a\0\x12\0\0flum\xff\xff";
+    let Ok(mut stream) = open_socket(address, WITHIN) else { return false };
+    let mut answer = [0; 8];
+    set_timeout(&stream, Some(WITHIN)).is_ok()
+        && stream.write_all(ASKED).and_then(|()| stream.read_exact(&mut answer)).is_ok()
+        && answer.ends_with(b"flum")
+}

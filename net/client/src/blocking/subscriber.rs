@@ -1,13 +1,15 @@
 //! The blocking subscriber: records are pushed into the socket, and read from it during calls, on the caller's thread.
 
 use crate::blocking::driver::Driver;
-use crate::core::subscriber::{Read, Start, SubscriberEngine, SubscriberSettings};
+use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
 use crate::servers::Servers;
-use crate::settings::Settings;
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// A member that is dropped waits so long for its group to take note.
+const LEFT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Reads records on the caller's thread. Get one from [`Client::subscriber`](crate::blocking::Client::subscriber).
 #[derive(Debug)]
@@ -16,12 +18,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(
-        servers: &Servers,
-        settings: Settings,
-        subscriber: SubscriberSettings,
-    ) -> Result<Subscriber> {
-        Ok(Subscriber { driver: Driver::new(servers, SubscriberEngine::new(settings, subscriber)?) })
+    pub(crate) fn new(servers: &Servers, engine: SubscriberEngine) -> Subscriber {
+        Subscriber { driver: Driver::new(servers, engine) }
     }
 
     /// Reads all partitions of a topic too.
@@ -39,6 +37,9 @@ impl Subscriber {
     /// partition; others go on with the next call.
     pub fn next(&mut self, wait: Option<Duration>) -> Result<Option<Record>> {
         let now = self.driver.now();
+        if self.driver.engine().is_due(now) {
+            self.driver.turn();
+        }
         let read = match self.driver.engine().next_read(now) {
             Some(read) => {
                 self.driver.write();
@@ -66,6 +67,11 @@ impl Subscriber {
         ended.expect("without a limit the wait ends with an answer: calls have deadlines").1
     }
 
+    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    pub fn other_readers(&mut self) -> Option<u32> {
+        self.driver.engine().other_readers()
+    }
+
     /// Goes on somewhere else in a partition.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         let now = self.driver.now();
@@ -81,5 +87,15 @@ impl Subscriber {
     /// The next record to read of each partition of which that is known.
     pub fn positions(&mut self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.driver.engine().positions()
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        let now = self.driver.now();
+        self.driver.engine().leave(now);
+        if self.driver.engine().is_due(now) {
+            self.driver.run(Some(now.plus(LEFT_WITHIN)), |engine, now| (!engine.is_due(now)).then_some(()));
+        }
     }
 }

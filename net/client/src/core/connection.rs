@@ -101,6 +101,18 @@ impl Connection {
         self.hello.as_ref().is_some_and(|hello| hello.version >= VERSION_FOLLOWING)
     }
 
+    /// Refuses a kind of request that the version which is spoken here does not have.
+    pub fn check_has(&self, kind: FrameKind) -> Result<()> {
+        if self.hello.as_ref().is_some_and(|hello| hello.version >= kind.since()) {
+            return Ok(());
+        }
+        let message = format!(
+            "{kind:?} needs version {} of the protocol: upgrade the node, and let this client reach all nodes",
+            kind.since()
+        );
+        Err(Error::new(Code::Unsupported, message))
+    }
+
     /// New leaders that the server has told of since the last call, beside what [`Connection::next_event`] gives.
     pub fn take_led(&mut self) -> Vec<Leader> {
         std::mem::take(&mut self.led)

@@ -105,12 +105,17 @@ impl Link {
     pub(crate) fn came_up(&mut self) {
         self.live.as_mut().expect("only a live link comes up").up = true;
         self.backoff.reset();
-        self.last_error = None;
+        if self.last_error.take().is_some() {
+            tracing::info!("a node answers again");
+        }
     }
 
     /// The socket is gone, or was never there. The next one may be opened after a pause, or `at_once`.
     pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, chance: &mut Chance) {
-        self.live = None;
+        let address = self.live.take().and_then(|live| live.address);
+        if self.last_error.is_none() {
+            tracing::warn!(address = address.as_deref(), %error, "waiting for a node, and trying again");
+        }
         self.wanted = false;
         self.not_before = if at_once { now } else { now.plus(self.backoff.wait(chance)) };
         self.last_error = Some(error);

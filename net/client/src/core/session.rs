@@ -226,7 +226,9 @@ impl Session {
             // So that refreshes ask for it.
             self.routes.topic(topic);
         }
-        let send = move |connection: &mut Connection| connection.send(&request);
+        let send = move |connection: &mut Connection| {
+            connection.check_has(R::KIND).and_then(|()| connection.send(&request))
+        };
         self.calls.add(send, route, on_loss, now, &self.settings)
     }
 

@@ -1,10 +1,10 @@
 //! Where tokio producers, subscribers and admins come from.
 
 use crate::core::producer::ProducerSettings;
-use crate::core::subscriber::SubscriberSettings;
+use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSettings};
 use crate::core::worker::WorkerSettings;
 use crate::servers::Servers;
-use crate::settings::Settings;
+use crate::settings::{Settings, member_id};
 use crate::tokio_face::{Admin, Producer, Subscriber, Worker};
 use flumen_model::Result;
 
@@ -53,14 +53,39 @@ impl Client {
         Client { servers, settings }
     }
 
-    /// A producer. It connects when it first sends.
+    /// Asks each server once, until one answers: else the error says why none does. Everything else waits, and tries again.
+    pub async fn ping(&self) -> Result<()> {
+        let client = crate::blocking::Client::of_servers(self.servers.clone(), self.settings.clone());
+        tokio::task::spawn_blocking(move || client.ping())
+            .await
+            .unwrap_or_else(|_| Err(super::shared::closed()))
+    }
+
+    /// A producer. It connects when it first sends. Flush before you end: what is on its way then may be lost.
     pub fn producer(&self, settings: ProducerSettings) -> Result<Producer> {
         Producer::new(&self.servers, self.settings.clone(), settings)
     }
 
     /// A subscriber. Add topics or partitions to it.
     pub fn subscriber(&self, settings: SubscriberSettings) -> Result<Subscriber> {
-        Subscriber::new(&self.servers, self.settings.clone(), settings)
+        Subscriber::new(&self.servers, SubscriberEngine::new(self.settings.clone(), settings)?)
+    }
+
+    /// A member of a group: it shares the partitions of some topics with the others, Kafka's consumers among them. It begins where
+    /// the group stopped, waits for topics that are not there yet, and leaves when it is dropped: `commit` before that.
+    ///
+    /// ```no_run
+    /// # use flumen_client::{Client, GroupSettings};
+    /// # async fn run(client: Client) -> flumen_client::model::Result<()> {
+    /// let mut member = client.group("billing", &["orders"], GroupSettings::default())?;
+    /// loop {
+    ///     println!("{:?}", member.next().await?.value);
+    /// }
+    /// # }
+    /// ```
+    pub fn group(&self, name: &str, topics: &[&str], settings: GroupSettings) -> Result<Subscriber> {
+        let engine = SubscriberEngine::member(self.settings.clone(), (name, member_id()), topics, &settings)?;
+        Subscriber::new(&self.servers, engine)
     }
 
     /// A worker at a queue: a topic with the setting `queue`.

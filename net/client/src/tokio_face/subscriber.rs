@@ -1,14 +1,14 @@
 //! The tokio subscriber. Records are pushed into it as they are committed; reading them is what lets more come.
 
 use crate::core::calls::CallId;
-use crate::core::subscriber::{Read, Start, SubscriberEngine, SubscriberSettings};
+use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
 use crate::servers::Servers;
-use crate::settings::Settings;
 use crate::tokio_face::shared::{Face, Owner, Shared, closed};
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
@@ -53,12 +53,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(
-        servers: &Servers,
-        settings: Settings,
-        subscriber: SubscriberSettings,
-    ) -> Result<Subscriber> {
-        Ok(Subscriber { owner: Owner(Shared::start(servers, SubscriberEngine::new(settings, subscriber)?)?) })
+    pub(crate) fn new(servers: &Servers, engine: SubscriberEngine) -> Result<Subscriber> {
+        Ok(Subscriber { owner: Owner(Shared::start(servers, engine)?) })
     }
 
     /// Reads all partitions of a topic too. That there is no such topic is told by [`Subscriber::next`].
@@ -74,10 +70,10 @@ impl Subscriber {
     /// The next record of any partition; those of one partition come in order. An error ends one partition; others go
     /// on with the next call. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Record> {
-        poll_fn(|context| self.poll_next(context)).await
+        poll_fn(|context| self.poll_record(context)).await
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Record>> {
+    fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Result<Record>> {
         let shared = &self.owner.0;
         let mut state = shared.lock();
         if state.is_closed() {
@@ -118,6 +114,11 @@ impl Subscriber {
         }
     }
 
+    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    pub fn other_readers(&self) -> Option<u32> {
+        self.owner.0.lock().engine.other_readers()
+    }
+
     /// Goes on somewhere else in a partition.
     pub fn seek(&mut self, topic: &str, partition: u32, to: Start) -> Result<()> {
         self.owner.0.act(|engine, _, now| engine.seek(topic, PartitionNumber(partition), to, now))
@@ -132,6 +133,21 @@ impl Subscriber {
     /// The next record to read of each partition of which that is known.
     pub fn positions(&self) -> Vec<(Arc<str>, PartitionNumber, Offset)> {
         self.owner.0.lock().engine.positions()
+    }
+}
+
+/// The same as [`Subscriber::next`], without an end.
+impl futures_core::Stream for Subscriber {
+    type Item = Result<Record>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
+        self.get_mut().poll_record(context).map(Some)
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.owner.0.act(|engine, _, now| engine.leave(now));
     }
 }
 

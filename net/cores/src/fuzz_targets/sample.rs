@@ -1,6 +1,7 @@
 //! Values by chance, of everything that travels between nodes.
 
 use super::NOW;
+use crate::NoteReader;
 use crate::Ticket;
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
@@ -137,6 +138,7 @@ structs! {
     Described { log_start high_watermark log_end bytes leader_epoch is_full damaged_from }
     CreateTopic { name partitions replicas settings rehearse }
     GrowTopic { name partitions rehearse }
+    NoteReader { subscription reader is_there }
     AlterTopic { name changes replace rehearse }
     Protocol { name metadata }
     JoinGroup {

@@ -2,6 +2,7 @@
 //! copied into one.
 
 use super::{Opened, malformed};
+use crate::NoteReader;
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
@@ -74,7 +75,7 @@ archived! {
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
-    Survey, Elect, Seize, Leaderships, Order, Reassign,
+    Survey, Elect, Seize, Leaderships, Order, Reassign, NoteReader,
     // Answers.
     Vec<Holding>, LedThere, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,

@@ -1,8 +1,10 @@
 //! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair.
 
-use super::values::{Pair, TopicPartition};
+use super::values::{Pair, TopicPartition, rate};
 use crate::config::Override;
+use crate::config::units::{address, path};
 use clap::Args;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// The configuration: a file, and flags above it.
@@ -153,8 +155,11 @@ pub(crate) struct QuickstartArgs {
     #[arg(value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
     /// The data directory; without one, a new one here.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = path)]
     pub(crate) data: Option<PathBuf>,
+    /// Where the node listens, or its port alone; without it 9644, or any that is free.
+    #[arg(long, visible_alias = "port", value_name = "ADDR", value_parser = address)]
+    pub(crate) native: Option<SocketAddr>,
     /// Keep the node running afterwards, to try the other verbs.
     #[arg(long)]
     pub(crate) stay: bool,
@@ -179,6 +184,24 @@ pub(crate) struct ShowConfigArgs {
     /// Print a file to start from, with every key explained and switched off.
     #[arg(long)]
     pub(crate) sample: bool,
+}
+
+/// `flumen backup`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Copies topics, records, queues and positions of a running node, or of a whole cluster. The same command again copies only
+what is new, and deletes what is gone. `flumen start --data DIR` starts a node from it, which is alone.
+
+Examples:
+  flumen backup /backup/flumen
+  flumen backup /backup/flumen --rate 200MB --server node1,node2")]
+pub(crate) struct BackupArgs {
+    /// An empty directory, or an earlier backup of the same node.
+    #[arg(value_name = "DIR", value_parser = path)]
+    pub(crate) directory: PathBuf,
+    /// The most bytes a second.
+    #[arg(long, value_name = "BYTES", default_value = "32MiB", value_parser = rate)]
+    pub(crate) rate: u64,
 }
 
 /// `flumen check`

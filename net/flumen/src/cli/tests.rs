@@ -1,6 +1,6 @@
 //! The command line: every verb of the plan parses to what was meant, and what is wrong is refused with words.
 
-use super::records::{Acks, Compression, RecordFormat};
+use super::records::{Acks, Compression};
 use super::values::{Pair, Position, Time, TopicPartition};
 use super::*;
 use clap::CommandFactory;
@@ -58,19 +58,24 @@ fn server_and_json_stand_before_or_behind_the_verb() {
     for line in ["flumen --server 127.0.0.1:1 --json status", "flumen status --json --server 127.0.0.1:1"] {
         let cli = parsed(line);
         assert!(cli.json);
-        assert_eq!(cli.servers().to_string(), "127.0.0.1:1");
+        assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:1");
     }
     let cli = parsed("flumen topic list");
-    assert_eq!(cli.servers().to_string(), "127.0.0.1:9644");
+    assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:9644");
     assert!(parsed("flumen tune check --json").json);
 }
 
 #[test]
 fn a_server_may_have_a_name_and_several_have_commas_between() {
     for text in ["localhost:9644", "[::1]:9644", "one.example:1,two.example:2,10.0.0.3:3"] {
-        assert_eq!(parsed(&format!("flumen --server {text} produce orders")).servers().to_string(), text);
+        assert_eq!(
+            parsed(&format!("flumen --server {text} produce orders")).servers().unwrap().to_string(),
+            text
+        );
     }
-    let wrong = refused("flumen topic list --server localhost");
+    let short = parsed("flumen topic list -b node1,9700,:9701,::1,[::2]").servers().unwrap().to_string();
+    assert_eq!(short, "node1:9644,127.0.0.1:9700,127.0.0.1:9701,[::1]:9644,[::2]:9644");
+    let wrong = refused("flumen topic list --server localhost:x");
     assert!(wrong.contains("--server") && wrong.contains("host:port"), "{wrong}");
 }
 
@@ -79,7 +84,7 @@ fn bench_keeps_its_own_files_apart_from_json_and_server() {
     let line = "flumen bench ack --json-file r.json --html r.html --rounds 3 --json --server 127.0.0.1:1";
     let cli = parsed(line);
     assert!(cli.json);
-    assert_eq!(cli.servers().to_string(), "127.0.0.1:1");
+    assert_eq!(cli.servers().unwrap().to_string(), "127.0.0.1:1");
     let Command::Bench(bench) = cli.command else { panic!("not bench") };
     assert_eq!(bench.common.json.as_deref(), Some(std::path::Path::new("r.json")));
     assert_eq!(bench.common.rounds, 3);
@@ -109,7 +114,7 @@ fn produce_and_consume_have_safe_defaults() {
     assert_eq!((produce.partition, produce.file, produce.key_separator), (None, None, None));
     let Command::Consume(consume) = parsed("flumen consume orders").command else { panic!("not consume") };
     assert_eq!((consume.from, consume.to_end, consume.count), (Position::End, false, None));
-    assert_eq!(consume.format, RecordFormat::Value);
+    assert_eq!(consume.format, crate::verbs::format::Format::Value);
 }
 
 #[test]
@@ -192,6 +197,9 @@ fn a_position_is_a_word_an_offset_or_a_time() {
         ("0", Position::Offset(Offset(0))),
         ("1500", Position::Offset(Offset(1500))),
         ("@0", time(0)),
+        ("@1772366400", time(1_772_366_400_000)),
+        ("earliest", Position::Start),
+        ("@-1h30m", Position::Time(Time::Ago(5_400_000))),
         ("@1772366400000", time(1_772_366_400_000)),
         ("@2026-03-01T12:00:00Z", time(1_772_366_400_000)),
         ("@2026-03-01T13:00:00+01:00", time(1_772_366_400_000)),
@@ -201,8 +209,7 @@ fn a_position_is_a_word_an_offset_or_a_time() {
     ] {
         assert_eq!(text.parse::<Position>().as_ref(), Ok(&position), "{text}");
     }
-    for wrong in ["", "middle", "-1", "1.5", "@", "@yesterday", "@2026-03-01", "@2026-03-01T12:00:00", "@-5y"]
-    {
+    for wrong in ["", "middle", "-1", "1.5", "@", "@2026-02-30", "@01.03.2026", "@1772366400000000", "@-5y"] {
         assert!(wrong.parse::<Position>().is_err(), "{wrong}");
     }
 }

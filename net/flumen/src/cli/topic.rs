@@ -1,7 +1,7 @@
 //! Flags of `flumen topic` and `flumen subscription`: the operator's verbs that ask a running node.
 
-use super::records::RecordFormat;
-use super::values::{Pair, Position, offset, partition};
+use super::values::{Pair, Position, offset, partition, span_ms};
+use crate::verbs::format::Format;
 use clap::{Args, Subcommand};
 use flumen_model::{Offset, PartitionNumber};
 
@@ -16,11 +16,13 @@ Examples:
   flumen topic create audit --partitions 1 --set retention.ms=-1")]
     Create(CreateTopic),
     /// List the topics.
+    #[command(alias = "ls")]
     List,
     /// Show a topic's settings and its partitions' offsets and sizes.
+    #[command(alias = "info")]
     Describe {
-        /// The topic.
-        name: String,
+        /// The topic, or a pattern with * or ?; all without one.
+        name: Option<String>,
     },
     /// Change a topic's settings, its number of partitions or of replicas.
     #[command(after_help = "\
@@ -35,10 +37,22 @@ Examples:
   flumen topic trim orders --partition 0 --before 100000")]
     Trim(TrimTopic),
     /// Delete a topic and all its records, for good.
-    Delete {
-        /// The topic.
-        name: String,
-    },
+    #[command(alias = "rm")]
+    Delete(DeleteTopics),
+}
+
+/// `flumen topic delete`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DeleteTopics {
+    /// The topics. Several, or a pattern with * or ?, are listed first, with a question.
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
+    /// The topics are regular expressions.
+    #[arg(short, long)]
+    pub(crate) regex: bool,
+    /// Ask nothing. Needed where there is no terminal.
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 /// `flumen queue …`
@@ -77,17 +91,17 @@ pub(crate) struct TakeArgs {
     /// The queue.
     pub(crate) name: String,
     /// Stop after this many records.
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// Stop when nothing has come for so many seconds.
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) idle: Option<u64>,
+    /// Stop when nothing has come for so many seconds, or for a span such as 5m.
+    #[arg(long = "idle", value_name = "SECONDS", value_parser = span_ms)]
+    pub(crate) idle_ms: Option<u64>,
     /// Run this command, by the shell, for each record.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<String>,
-    /// How records are printed, or given to the command.
-    #[arg(long, value_enum, default_value_t = RecordFormat::Value)]
-    pub(crate) format: RecordFormat,
+    /// How records are printed, or given to the command: value, json, or a template as for consume.
+    #[arg(short, long, default_value = "value")]
+    pub(crate) format: Format,
 }
 
 /// `flumen topic create`
@@ -95,14 +109,14 @@ pub(crate) struct TakeArgs {
 pub(crate) struct CreateTopic {
     /// The topic's name: 1 to 249 of a-z A-Z 0-9 . _ -
     pub(crate) name: String,
-    /// How many partitions. Records of one key keep their order within one.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub(crate) partitions: u32,
+    /// How many partitions. Records of one key keep their order within one [default: the node's default_partitions].
+    #[arg(short, long, value_name = "N")]
+    pub(crate) partitions: Option<u32>,
     /// Make a queue: its records go once workers have done them. The same as --set queue=true
     #[arg(long)]
     pub(crate) queue: bool,
     /// A setting of the topic. May be given again. `flumen topic describe` lists them.
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(short = 'c', long, aliases = ["config", "topic-config"], value_name = "KEY=VALUE")]
     pub(crate) set: Vec<Pair>,
 }
 
@@ -159,8 +173,13 @@ pub(crate) struct TrimTopic {
 /// `flumen subscription …`
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum SubscriptionCommand {
-    /// List the named subscriptions.
-    List,
+    /// List groups and subscriptions with their lag and members; into a pipe, their names alone.
+    #[command(alias = "ls")]
+    List {
+        /// The whole table, also into a pipe.
+        #[arg(short, long)]
+        long: bool,
+    },
     /// Show a subscription's positions, and how far behind they are.
     Describe {
         /// The subscription.
@@ -170,8 +189,9 @@ pub(crate) enum SubscriptionCommand {
     #[command(after_help = "\
 Examples:
   flumen subscription reset billing --to start
-  flumen subscription reset billing --to @-2h --topic orders
+  flumen subscription reset billing --to @-2h --topic orders --partition 0,3 --dry-run
   flumen subscription reset billing --to @2026-03-01T12:00:00Z")]
+    #[command(alias = "seek")]
     Reset(ResetSubscription),
     /// Forget a subscription's positions, for good.
     Delete {
@@ -185,10 +205,16 @@ Examples:
 pub(crate) struct ResetSubscription {
     /// The subscription.
     pub(crate) name: String,
-    /// Where to: start, end, an offset, or @TIME (RFC 3339, milliseconds since 1970, or back from now as in -5m).
-    #[arg(long, value_name = "POSITION")]
+    /// Where to: start, end, an offset, or a time such as 2026-12-21, @yesterday, @-1h30m or @SECONDS.
+    #[arg(long, aliases = ["to-offset", "to-datetime"], value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) to: Position,
     /// Only this topic's positions.
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
+    /// Only these partitions, with commas between.
+    #[arg(short, long, alias = "partitions", value_name = "P", value_parser = partition, value_delimiter = ',')]
+    pub(crate) partition: Vec<PartitionNumber>,
+    /// Show where it would go, and move nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

@@ -1,14 +1,19 @@
-//! The values that flags take: positions, settings, partitions, counts. Pure: a time relative to now is resolved by
-//! whoever has a clock.
+//! The values that flags take: positions, settings, partitions, servers. A time without a zone is in this machine's.
 
-use crate::config::{bare, plain, units};
-use flumen_model::{Offset, PartitionNumber, UnixMillis};
+use crate::config::{NATIVE_PORT, bare, plain};
+use flumen_client::Servers;
+use flumen_model::{Code, Error, Offset, PartitionNumber, UnixMillis, units};
+use jiff::civil::DateTime;
+use jiff::{Timestamp, Zoned};
+use regex::bytes::{Regex, RegexBuilder};
+use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 /// Where to begin in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Position {
     /// The oldest record that is still there.
+    #[default]
     Start,
     /// Behind the newest record.
     End,
@@ -42,15 +47,21 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Position, String> {
         match text {
-            "start" => return Ok(Position::Start),
-            "end" => return Ok(Position::End),
+            "start" | "earliest" | "beginning" | "oldest" => return Ok(Position::Start),
+            "end" | "latest" | "newest" => return Ok(Position::End),
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
             return time.parse().map(Position::Time);
         }
+        if text.parse::<i128>().is_err()
+            && let Ok(time) = text.parse()
+        {
+            return Ok(Position::Time(time));
+        }
         text.parse().map(|offset| Position::Offset(Offset(offset))).map_err(|_| {
-            "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or @-5m"
+            "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or @-5m; \
+             the last ten are --last 10"
                 .to_owned()
         })
     }
@@ -63,15 +74,90 @@ impl FromStr for Time {
         if let Some(ago) = text.strip_prefix('-').and_then(units::millis) {
             return Ok(Time::Ago(ago));
         }
-        if let Ok(millis) = text.parse::<i64>() {
-            return Ok(Time::At(UnixMillis(millis)));
-        }
-        text.parse::<jiff::Timestamp>().map(|time| Time::At(UnixMillis(time.as_millisecond()))).map_err(|_| {
-            "the time behind @ must be RFC 3339 with its zone (2026-03-01T12:00:00Z), milliseconds since 1970, or \
-             a span back from now (-5m, -2h, -7d)"
+        /// In milliseconds this is in 1973, in seconds beyond the year 5000.
+        const SECONDS_BELOW: i64 = 100_000_000_000;
+        let millis = match text.parse() {
+            Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
+            Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
+            Err(_) => text.parse().ok().or_else(|| local(text)).map(Timestamp::as_millisecond),
+        };
+        millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
+            "the time behind @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), today, \
+             yesterday, seconds or milliseconds since 1970, or a span back from now (-5m, -1h30m, -7d)"
                 .to_owned()
         })
     }
+}
+
+fn local(text: &str) -> Option<Timestamp> {
+    let now = Zoned::now();
+    let time: DateTime = match text {
+        "now" => return Some(now.timestamp()),
+        "today" => now.date().into(),
+        "yesterday" => now.date().yesterday().ok()?.into(),
+        _ if text.contains('-') => text.parse().ok()?,
+        _ => now.date().to_datetime(text.parse().ok().filter(|_| text.contains(':'))?),
+    };
+    now.time_zone().to_timestamp(time).ok()
+}
+
+/// Servers, each a host, a port, or both.
+pub(crate) fn servers(text: &str) -> flumen_model::Result<Servers> {
+    let whole = |one: &str| match one.trim() {
+        one if one.parse::<Ipv6Addr>().is_ok() => format!("[{one}]:{NATIVE_PORT}"),
+        one if one.trim_start_matches(':').parse::<u64>().is_ok() => {
+            format!("127.0.0.1:{}", one.trim_start_matches(':'))
+        }
+        one if one.ends_with(']') || !one.contains(':') => format!("{one}:{NATIVE_PORT}"),
+        one => one.to_owned(),
+    };
+    text.split(',').map(whole).collect::<Vec<_>>().join(",").parse()
+}
+
+/// What matches whole names of topics: `*` and `?` as in a shell, or a regular expression. None for a plain name.
+pub(crate) fn pattern(text: &str, is_regex: bool) -> flumen_model::Result<Option<Regex>> {
+    let pattern = match is_regex {
+        true => text.to_owned(),
+        false if text.contains(['*', '?']) => regex::escape(text).replace(r"\*", ".*").replace(r"\?", "."),
+        false => return Ok(None),
+    };
+    let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).unicode(false).build();
+    regex
+        .map(Some)
+        .map_err(|error| Error::new(Code::InvalidPattern, format!("{text:?} is no pattern: {error}")))
+}
+
+/// Text in which `\t`, `\n`, `\r`, `\0` and `\x1f` stand for what no hand can type, and `\\` for one backslash. Any other stays.
+pub(crate) fn unescaped(text: &str) -> String {
+    let (mut plain, mut rest) = (String::new(), text);
+    while let Some((before, behind)) = rest.split_once('\\') {
+        let hex = behind.strip_prefix('x').and_then(|digits| u8::from_str_radix(digits.get(..2)?, 16).ok());
+        let (meant, length) = match behind.chars().next() {
+            Some('t') => ('\t', 1),
+            Some('n') => ('\n', 1),
+            Some('r') => ('\r', 1),
+            Some('0') => ('\0', 1),
+            Some('\\') => ('\\', 1),
+            _ => hex.filter(u8::is_ascii).map_or(('\\', 0), |byte| (byte.into(), 3)),
+        };
+        plain.push_str(before);
+        plain.push(meant);
+        rest = &behind[length..];
+    }
+    plain + rest
+}
+
+/// Seconds, or a span with its unit, in milliseconds.
+pub(crate) fn span_ms(text: &str) -> Result<u64, String> {
+    let seconds = text.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000));
+    seconds.or(units::millis(text)).ok_or_else(|| "must be seconds, or a span such as 500ms or 5m".to_owned())
+}
+
+/// Bytes a second.
+pub(crate) fn rate(text: &str) -> Result<u64, String> {
+    units::bytes(text.trim_end_matches("/s"))
+        .filter(|bytes| *bytes > 0)
+        .ok_or_else(|| "must be bytes, such as 50MB".to_owned())
 }
 
 /// A topic's setting and its value.

@@ -17,10 +17,40 @@ pub(super) struct Entry {
     pub(super) line: usize,
 }
 
+/// A file's bytes as text, or what they are instead.
+pub(super) fn text<'a>(file: &str, bytes: &'a [u8]) -> Result<&'a str> {
+    let what = match (bytes, std::str::from_utf8(bytes)) {
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..], _) => {
+            "it is UTF-16".to_owned()
+        }
+        (_, Ok(text)) => return Ok(text),
+        (_, Err(error)) => {
+            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+            format!("line {line} is no UTF-8, but perhaps of a Windows code page or Latin-1")
+        }
+    };
+    Err(Error::new(Code::InvalidSetting, format!("{file}: {what}: save it as UTF-8")))
+}
+
+/// What a web page or a word processor has left in the line of a mistake, where nobody sees it.
+fn lookalike(text: &str, at: usize) -> Option<String> {
+    let line = text.get(..at)?.matches('\n').count();
+    let (found, what) = text.lines().nth(line)?.chars().find_map(|one| match one {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => Some((one, "a no-break space")),
+        '\u{2000}'..='\u{200d}' | '\u{3000}' => Some((one, "a typographic space")),
+        '\u{2018}'..='\u{201e}' => Some((one, "a typographic quote")),
+        _ => None,
+    })?;
+    Some(format!("line {} has {what} (U+{:04X}): type a plain one there", line + 1, u32::from(found)))
+}
+
 /// The values of a file's text; `file` is its name, for errors.
 pub(super) fn entries(file: &str, text: &str) -> Result<Vec<Entry>> {
     let wrong = |message: String| Error::new(Code::InvalidSetting, format!("{file}: {message}"));
-    let table = DeTable::parse(text).map_err(|error| wrong(error.to_string().trim_end().to_owned()))?;
+    let table = DeTable::parse(text).map_err(|error| {
+        let hidden = error.span().and_then(|span| lookalike(text, span.start));
+        wrong(hidden.unwrap_or_else(|| error.to_string().trim_end().to_owned()))
+    })?;
     let mut entries = Vec::new();
     flatten(text, "", table.get_ref(), &mut entries).map_err(wrong)?;
     entries.sort_by_key(|entry| entry.line);

@@ -4,8 +4,8 @@
 
 use super::cluster::{Form, Join, NodeNumber, Rack};
 use super::units::{
-    self, Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory,
-    Duration, Filter, Kind, Micros, OneOf, PathOrAuto, Shards, Size, Switch,
+    Address, AddressOrOff, Addresses, AdvertisedList, AdvertisedOrAuto, CoreList, Count, Directory, Duration,
+    Filter, Kind, Micros, OneOf, PathOrAuto, Shards, Size, Switch,
 };
 use crate::config::Config;
 use flumen_model::topic::{SETTINGS, Setting};
@@ -62,7 +62,7 @@ impl Key {
                 let effective = config.topic.effective(&config.limits);
                 let value = effective.into_iter().find(|have| have.key == setting.key);
                 let value = value.expect("every setting has an effective value").value;
-                if value.parse::<i64>().is_ok() { value } else { units::quoted(&value) }
+                if value.parse::<i64>().is_ok() { value } else { super::units::quoted(&value) }
             }
         }
     }
@@ -72,9 +72,9 @@ impl Key {
 /// person `7d` and `1GiB` are fine too.
 pub(crate) fn plain(key: &str, text: &str) -> String {
     let number = if key.ends_with(".ms") {
-        units::millis(text)
+        flumen_model::units::millis(text)
     } else if key.ends_with(".bytes") {
-        units::bytes(text)
+        flumen_model::units::bytes(text)
     } else {
         None
     };
@@ -166,7 +166,7 @@ fn node() -> Vec<Key> {
              reach the owning core without a hop."),
         key!("" "auto_create_topics", Switch, auto_create_topics,
             "Creates a topic when a Kafka client asks for one that is not there."),
-        key!("" "default_partitions", Count, default_partitions,
+        key!("" "default_partitions", Count, limits.default_partitions,
             "Partitions of a topic whose creator does not say how many."),
         key!("" "insecure", Switch, insecure,
             "Allow listening on an address that other machines reach. There is neither encryption nor \

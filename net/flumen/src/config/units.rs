@@ -1,10 +1,11 @@
 //! Values as people write them: `64MiB`, `7d`, `50us`, `true`, `0-3,6`. Each kind of value parses from text and
-//! becomes TOML again; the two fit each other. Pure.
+//! becomes TOML again; the two fit each other.
 
 use crate::config::{Cores, DurableChoice, HostKind, LogFormat};
+use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::Advertised;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A kind of value: how it is called, read and written. `T` is what the program keeps.
 pub(super) trait Kind<T> {
@@ -26,20 +27,6 @@ pub(super) fn wrong(text: &str, wanted: &str) -> String {
     format!("cannot be {text:?}; it must be {wanted}")
 }
 
-/// Splits `64MiB` into its number and its unit.
-fn number_and_unit(text: &str) -> Option<(u64, &str)> {
-    let text = text.trim();
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '_').unwrap_or(text.len());
-    let number = text[..end].replace('_', "").parse().ok()?;
-    Some((number, text[end..].trim()))
-}
-
-fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let (number, unit) = number_and_unit(text)?;
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
-    number.checked_mul(*factor)
-}
-
 /// The largest unit that divides the value.
 fn in_units(value: u64, units: &[(&str, u64)]) -> Option<String> {
     let (name, factor) =
@@ -47,19 +34,16 @@ fn in_units(value: u64, units: &[(&str, u64)]) -> Option<String> {
     Some(format!("{}{name}", value / factor))
 }
 
-const SIZES: [(&str, u64); 6] =
-    [("", 1), ("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
-
 /// Bytes.
 pub(super) struct Size;
 
 impl Kind<u64> for Size {
     const NAME: &'static str = "size";
     fn parse(text: &str) -> Result<u64, String> {
-        scaled(text, &SIZES).ok_or_else(|| wrong(text, "bytes, such as 65536, 64KiB, 16MiB or 1GiB"))
+        bytes(text).ok_or_else(|| wrong(text, "bytes, such as 65536, 64KiB, 16MiB or 10GB"))
     }
     fn literal(value: &u64) -> String {
-        quoted(&in_units(*value, &SIZES[1..]).unwrap_or_else(|| "0B".to_owned()))
+        quoted(&in_units(*value, &SIZES).unwrap_or_else(|| "0B".to_owned()))
     }
 }
 
@@ -72,19 +56,6 @@ impl Kind<usize> for Size {
     fn literal(value: &usize) -> String {
         <Size as Kind<u64>>::literal(&(*value as u64))
     }
-}
-
-const DURATIONS_MS: [(&str, u64); 6] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000), ("w", 604_800_000)];
-
-/// The milliseconds of a text such as `10ms`, `30s`, `5m`, `7d`; a bare number is milliseconds.
-pub(crate) fn millis(text: &str) -> Option<u64> {
-    scaled(text, &DURATIONS_MS).or_else(|| scaled(text, &[("", 1)]))
-}
-
-/// The bytes of a text such as `64KiB`; a bare number is bytes.
-pub(crate) fn bytes(text: &str) -> Option<u64> {
-    scaled(text, &SIZES)
 }
 
 /// Milliseconds.
@@ -117,7 +88,13 @@ pub(super) struct Micros;
 impl Kind<u64> for Micros {
     const NAME: &'static str = "microseconds";
     fn parse(text: &str) -> Result<u64, String> {
-        scaled(text, &[("", 1), ("us", 1)]).ok_or_else(|| wrong(text, "microseconds, such as 50"))
+        text.trim()
+            .trim_end_matches("us")
+            .trim()
+            .replace('_', "")
+            .parse()
+            .ok()
+            .ok_or_else(|| wrong(text, "microseconds, such as 50"))
     }
     fn literal(value: &u64) -> String {
         value.to_string()
@@ -160,13 +137,25 @@ impl Kind<bool> for Switch {
     }
 }
 
+/// A path, with the `~` opened that no shell has seen.
+pub(crate) fn path(text: &str) -> Result<PathBuf, String> {
+    let home = std::env::home_dir().filter(|home| home.is_absolute());
+    match (Path::new(text).strip_prefix("~"), home) {
+        // An earlier release took it for a name: a new node elsewhere would look like lost data.
+        (Ok(below), Some(home)) if !Path::new(text).exists() => Ok(home.join(below)),
+        _ if text.starts_with('~') => Err(wrong(text, "a path that is written out, or begins with ./")),
+        _ if text.is_empty() => Err(wrong(text, "a path")),
+        _ => Ok(text.into()),
+    }
+}
+
 /// A path.
 pub(super) struct Directory;
 
 impl Kind<PathBuf> for Directory {
     const NAME: &'static str = "path";
     fn parse(text: &str) -> Result<PathBuf, String> {
-        if text.is_empty() { Err(wrong(text, "a path")) } else { Ok(PathBuf::from(text)) }
+        path(text)
     }
     fn literal(value: &PathBuf) -> String {
         quoted(&value.display().to_string())
@@ -186,13 +175,21 @@ impl Kind<Option<PathBuf>> for PathOrAuto {
     }
 }
 
+/// Where to listen, for flags.
+pub(crate) fn address(text: &str) -> Result<SocketAddr, String> {
+    Address::parse(text)
+}
+
 /// Where to listen.
 pub(super) struct Address;
 
 impl Kind<SocketAddr> for Address {
     const NAME: &'static str = "address";
     fn parse(text: &str) -> Result<SocketAddr, String> {
-        let numeric = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+        let numeric = text
+            .strip_prefix("localhost:")
+            .or(text.parse::<u16>().ok().map(|_| text))
+            .map(|port| format!("127.0.0.1:{port}"));
         numeric
             .as_deref()
             .unwrap_or(text)
@@ -297,9 +294,19 @@ pub(super) struct Filter;
 impl Kind<String> for Filter {
     const NAME: &'static str = "level";
     fn parse(text: &str) -> Result<String, String> {
-        let fine = tracing_subscriber::EnvFilter::builder().parse(text).is_ok() && !text.trim().is_empty();
-        if fine {
-            Ok(text.to_owned())
+        let is_level = |part: &str| part.parse::<tracing::level_filters::LevelFilter>().is_ok();
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let mut parts: Vec<_> =
+            parts.map(|part| if part.eq_ignore_ascii_case("warning") { "warn" } else { part }).collect();
+        // Any other word would be taken for a module, and all that is not named is silent.
+        let are_known = !parts.is_empty()
+            && parts.iter().all(|part| is_level(part) || part.contains('=') || part.starts_with("flumen"));
+        if !parts.iter().any(|part| is_level(part)) {
+            parts.insert(0, "error");
+        }
+        let filter = parts.join(",");
+        if are_known && tracing_subscriber::EnvFilter::builder().parse(&filter).is_ok() {
+            Ok(filter)
         } else {
             Err(wrong(text, "error, warn, info, debug or trace, or a list such as info,flumen_log=debug"))
         }

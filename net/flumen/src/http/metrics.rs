@@ -1,4 +1,4 @@
-//! The figures as Prometheus reads them. One list of families: names, labels and units stand here and in METRICS.md,
+//! The figures as Prometheus reads them. One list of families: names, labels and units stand here and in docs/metrics.md,
 //! and a test compares the two. Pure: reports in, text out.
 
 mod cluster;

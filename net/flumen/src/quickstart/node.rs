@@ -42,10 +42,16 @@ pub(crate) struct Topic {
 
 impl Node {
     /// Starts a node in a directory, and waits until it serves.
-    pub(crate) fn start(data: PathBuf) -> Result<Node> {
+    pub(crate) fn start(data: PathBuf, native: Option<SocketAddr>) -> Result<Node> {
+        if native.is_some_and(|native| !native.ip().is_loopback()) {
+            return Err(Error::new(
+                Code::InvalidRequest,
+                "quickstart listens on loopback alone: use `flumen start`",
+            ));
+        }
         let mut config = Config {
             data,
-            native: address(),
+            native: native.unwrap_or_else(address),
             kafka: Vec::new(),
             // A bound like all others here: nobody set it, so it is lowered to the cores that there are.
             shards: Some(SHARDS_MAX),
@@ -54,7 +60,7 @@ impl Node {
         };
         let (running, address) = match serve(&config) {
             // Somebody else took the usual address meanwhile.
-            Err(_) if config.native.port() != 0 && self::address() != config.native => {
+            Err(_) if native.is_none() && config.native.port() != 0 && self::address() != config.native => {
                 config.native = self::address();
                 serve(&config)?
             }

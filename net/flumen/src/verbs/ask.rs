@@ -1,15 +1,15 @@
 //! Asking a running node: one connection to each shard that is needed, requests routed to the owner and asked again
 //! while a node is still starting. For the verbs that ask a few questions and end; it must never carry records.
 
-use crate::cli::values::Position;
+use crate::cli::values::{Position, pattern};
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Servers, Settings};
 use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result, ShardId, UnixMillis};
 use flumen_wire::{
-    DescribeRequest, GroupDescription, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
-    PartitionMetadata, Request, TopicMetadata,
+    DescribeRequest, FrameKind, GroupDescription, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
+    PartitionMetadata, Request, TopicMetadata, VERSION_ORDERS,
 };
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant, SystemTime};
 
 /// What may pass by itself is asked again for so long.
@@ -23,7 +23,7 @@ pub(crate) fn settings() -> Settings {
     Settings {
         client_id: "flumen-cli".to_owned(),
         connect_timeout: Duration::from_secs(5),
-        seed: u64::from(std::process::id()) ^ now().0 as u64,
+
         ..Settings::default()
     }
 }
@@ -36,14 +36,31 @@ pub(crate) fn now() -> UnixMillis {
 
 /// Asks one node for what only the newest protocol has.
 pub(crate) fn newest<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
-    let mut connection = RawConnection::connect_following_with(server, Some(ShardId(0)), settings)?;
-    if connection.hello().version < R::KIND.since() {
+    connect_for(R::KIND, server, settings)?.call(request)
+}
+
+/// A connection over which a kind of request can be asked.
+pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) -> Result<RawConnection> {
+    let connection = RawConnection::connect_following_with(server, Some(ShardId(0)), settings)?;
+    if connection.hello().version < kind.since() {
         return Err(Error::new(
             Code::Unsupported,
             format!("the node at {server} runs a release that cannot do this: upgrade it first"),
         ));
     }
-    connection.call(request)
+    Ok(connection)
+}
+
+fn patiently<R: Request>(connection: &mut RawConnection, request: &R) -> Result<R::Reply> {
+    let began = Instant::now();
+    loop {
+        match connection.call(request) {
+            Err(error) if error.kind() == Kind::Retry && began.elapsed() < PATIENCE => {
+                std::thread::sleep(AGAIN_AFTER)
+            }
+            answer => return answer,
+        }
+    }
 }
 
 /// Questions to one node.
@@ -52,26 +69,32 @@ pub(crate) struct Ask {
     server: String,
     hello: HelloReply,
     connections: BTreeMap<ShardId, RawConnection>,
+    newest: Option<RawConnection>,
 }
 
 impl Ask {
     /// Connects to the first node that answers. `Closed` when none does.
     pub(crate) fn connect(servers: &Servers) -> Result<Ask> {
-        let mut last = None;
-        for server in servers.addresses() {
-            match RawConnection::connect_with(&server[..], Some(ShardId(0)), &settings()) {
-                Ok(first) => {
-                    let (server, hello) = (server.clone(), first.hello().clone());
-                    return Ok(Ask { server, hello, connections: BTreeMap::from([(ShardId(0), first)]) });
-                }
-                Err(error) => last = Some(error),
-            }
-        }
-        let last = last.expect("there is a server to ask");
-        Err(match servers.addresses().len() {
-            1 => last,
-            _ => Error::new(last.code, format!("none of {servers} answers; the last: {}", last.message)),
+        let (server, first) = RawConnection::connect_first(servers, &settings())?;
+        Ok(Ask {
+            server: server.to_owned(),
+            hello: first.hello().clone(),
+            connections: BTreeMap::from([(ShardId(0), first)]),
+            newest: None,
         })
+    }
+
+    /// Asks shard 0 in the newest protocol. None of a node that does not speak it.
+    pub(crate) fn if_newest<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
+        let connection = match &mut self.newest {
+            Some(connection) => connection,
+            none => none.insert(RawConnection::connect_following_with(
+                &self.server[..],
+                Some(ShardId(0)),
+                &settings(),
+            )?),
+        };
+        (connection.hello().version >= VERSION_ORDERS).then(|| patiently(connection, request)).transpose()
     }
 
     /// Where it answers.
@@ -86,21 +109,13 @@ impl Ask {
 
     /// Asks a shard.
     pub(crate) fn shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
-        let began = Instant::now();
-        loop {
-            let connection = match self.connections.entry(shard) {
-                std::collections::btree_map::Entry::Occupied(have) => have.into_mut(),
-                std::collections::btree_map::Entry::Vacant(none) => {
-                    none.insert(RawConnection::connect_with(&self.server[..], Some(shard), &settings())?)
-                }
-            };
-            match connection.call(request) {
-                Err(error) if error.kind() == Kind::Retry && began.elapsed() < PATIENCE => {
-                    std::thread::sleep(AGAIN_AFTER);
-                }
-                answer => return answer,
+        let connection = match self.connections.entry(shard) {
+            Entry::Occupied(have) => have.into_mut(),
+            Entry::Vacant(none) => {
+                none.insert(RawConnection::connect_with(&self.server[..], Some(shard), &settings())?)
             }
-        }
+        };
+        patiently(connection, request)
     }
 
     /// Asks shard 0, which answers what is not of one partition.
@@ -123,6 +138,29 @@ impl Ask {
             Some(topic) => Ok(topic),
             None => Err(self.unknown(name)),
         }
+    }
+
+    /// The topics of some names or patterns, each once and by name. Each of those must find one.
+    pub(crate) fn matching(&mut self, texts: &[String], is_regex: bool) -> Result<Vec<TopicMetadata>> {
+        let mut all = Vec::new();
+        for text in texts {
+            let before = all.len();
+            match pattern(text, is_regex)? {
+                None => all.push(self.topic(text)?),
+                Some(pattern) => all.extend(
+                    self.topics()?.into_iter().filter(|topic| pattern.is_match(topic.name.as_bytes())),
+                ),
+            }
+            if all.len() == before {
+                let message = format!(
+                    "no topic matches {text}: `flumen topic list` shows all; a regular expression needs --regex"
+                );
+                return Err(Error::new(Code::UnknownTopic, message));
+            }
+        }
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all.dedup_by_key(|topic| topic.id);
+        Ok(all)
     }
 
     fn unknown(&mut self, name: &str) -> Error {

@@ -127,7 +127,7 @@ impl Found {
             true => writeln!(text, "\nwhole: every checksum holds"),
             false => writeln!(
                 text,
-                "\nDAMAGED: restore from another copy; `flumen repair --help` is the last resort"
+                "\nDAMAGED: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort"
             ),
         };
         text

@@ -1,18 +1,22 @@
 //! `flumen consume`: records as lines, until interrupted, or to the end, or so many. A named subscription's positions
 //! are kept as its records are printed, never before.
 
+mod bounds;
+
 use super::ask::{Ask, settings};
 use super::format::Format;
 use super::keeper::{Keeper, Positions};
-use crate::cli::records::{ConsumeArgs, RecordFormat};
+use super::subscription;
+use crate::cli::records::ConsumeArgs;
 use crate::cli::values::Position;
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use crate::start::stop_on_signals;
+use bounds::{Bounds, Newest};
 use flumen_client::blocking::{Client, Subscriber};
-use flumen_client::{OutOfRange, Record, Servers, Start, SubscriberSettings};
-use flumen_model::{Code, Error, Offset, PartitionNumber, Result};
-use flumen_wire::{GroupState, TopicMetadata};
+use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
+use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
+use flumen_wire::{PartitionMetadata, TopicMetadata};
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -23,8 +27,7 @@ const WAIT: Duration = Duration::from_millis(100);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 /// With an end in sight, silence for so long raises the question whether the node is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Records between two looks at the clock.
-const LOOK_EVERY_RECORDS: u64 = 256;
+
 const OUT_BYTES: usize = 64 * 1024;
 
 /// Why a reading ends without an error of the node.
@@ -40,7 +43,10 @@ struct Reading<'a, W: Write> {
     args: &'a ConsumeArgs,
     servers: &'a Servers,
     subscriber: Subscriber,
-    format: Format,
+    /// By name.
+    topics: Vec<TopicMetadata>,
+    format: &'a Format,
+    newest: Newest,
     out: BufWriter<W>,
     keeper: Option<Keeper>,
     /// Partitions that are not at their end yet, with it; only for `--to-end`.
@@ -50,47 +56,49 @@ struct Reading<'a, W: Write> {
     printed: u64,
     /// Whether it was said that the node does not answer.
     cut_off: bool,
+    /// Whether it was said that another one reads under the same name.
+    has_company: bool,
     last_commit: Option<Instant>,
 }
 
 /// `flumen consume`
 pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<Exit> {
+    let args =
+        &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
     let stop = stop_on_signals()?;
     let mut ask = Ask::connect(servers)?;
-    let topic = ask.topic(&args.topic)?;
-    if let Some(number) = args.partition {
-        Ask::partition(&topic, number)?;
+    let (topics, mut bounds) = (ask.matching(&args.topics, args.regex)?, Bounds::default());
+    for topic in &topics {
+        args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
+        if args.to_end {
+            bounds.add(&mut ask, topic, args)?;
+        }
     }
-    let json = args.format == RecordFormat::Json || form == Form::Json;
-    let Ends { mut ends, empty, damage } =
-        if args.to_end { ends(&mut ask, &topic, args.partition)? } else { Ends::default() };
-    if let (Position::Offset(wanted), None) = (args.from, &args.subscription) {
-        is_within(&ends, wanted)?;
-    }
-    // No record will say that it is the last one.
-    ends.retain(|number, _| !empty.contains(number));
-    let keeper = match &args.subscription {
-        Some(name) => Some(Keeper::open(ask, servers, name, &topic)?),
-        None => None,
-    };
-    let mut next = keeper.as_ref().map(|keeper| keeper.kept().clone()).unwrap_or_default();
-    next.retain(|number, _| args.partition.is_none_or(|only| only == *number));
+    let Bounds { ends, starts, damage } = bounds;
+    let keeper =
+        args.subscription.as_ref().map(|name| Keeper::open(ask, servers, name, &topics)).transpose()?;
     let mut reading = Reading {
         args,
         servers,
-        subscriber: subscriber(args, &topic, servers)?,
-        format: if json { Format::Json } else { Format::Value },
+        subscriber: subscriber(args, &topics, &starts, servers)?,
+        topics,
+        format: if form == Form::Json { &Format::Json } else { &args.format },
         out: BufWriter::with_capacity(OUT_BYTES, io::stdout().lock()),
+        next: keeper.as_ref().map(|keeper| keeper.kept().clone()).unwrap_or_default(),
         keeper,
         ends,
-        next,
+        newest: Newest::default(),
         printed: 0,
         cut_off: false,
+        has_company: false,
         last_commit: None,
     };
     match reading.read(&stop) {
         Ok(End::ReaderGone) => Ok(Exit::Ok),
         Ok(End::Done) => {
+            told(
+                reading.newest.iter().try_for_each(|record| reading.format.write(record, &mut reading.out)),
+            )?;
             let is_at_end = args.to_end && reading.is_at_end();
             reading.close()?;
             // What is intact was printed; a reader of the exit code must not take it for all.
@@ -105,82 +113,56 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
 }
 
 /// The partitions to read, by number.
-fn wanted(topic: &TopicMetadata, only: Option<PartitionNumber>) -> impl Iterator<Item = PartitionNumber> {
-    let all = (0..topic.partitions.len() as u32).map(PartitionNumber);
-    all.filter(move |number| only.is_none_or(|only| only == *number))
+fn wanted<'a>(
+    topic: &'a TopicMetadata,
+    args: &ConsumeArgs,
+) -> impl Iterator<Item = (u32, &'a PartitionMetadata)> {
+    (0..).zip(&topic.partitions).filter(|(number, _)| args.partition.is_none_or(|only| only.0 == *number))
 }
 
-fn subscriber(args: &ConsumeArgs, topic: &TopicMetadata, servers: &Servers) -> Result<Subscriber> {
+fn subscriber(
+    args: &ConsumeArgs,
+    topics: &[TopicMetadata],
+    starts: &Positions,
+    servers: &Servers,
+) -> Result<Subscriber> {
     let start = match args.from {
         Position::Start => Start::Earliest,
         Position::End => Start::Latest,
         Position::Offset(offset) => Start::Offset(offset),
         Position::Time(time) => Start::Time(time.resolve(super::ask::now())),
     };
-    // Only a kept position may have been overtaken by trimming; a wrong offset is the caller's mistake.
-    let out_of_range = if args.subscription.is_some() { OutOfRange::Earliest } else { OutOfRange::Error };
-    let own =
-        SubscriberSettings { name: args.subscription.clone(), start, out_of_range, ..Default::default() };
-    let mut subscriber = Client::of_servers(servers.clone(), settings()).subscriber(own)?;
-    for number in wanted(topic, args.partition) {
-        subscriber.add_partition(&args.topic, number.0);
+    let client = Client::of_servers(servers.clone(), settings());
+    if let Some(group) = &args.group {
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        // A record is done when it has left the buffer.
+        return client.group(
+            group,
+            &names,
+            GroupSettings { start, auto_commit: false, ..Default::default() },
+        );
     }
-    Ok(subscriber)
-}
-
-/// Where the partitions end now.
-#[derive(Default)]
-struct Ends {
-    ends: Positions,
-    /// Those that have no record.
-    empty: Vec<PartitionNumber>,
-    /// One of them ends in damage.
-    damage: Option<Error>,
-}
-
-fn ends(ask: &mut Ask, topic: &TopicMetadata, only: Option<PartitionNumber>) -> Result<Ends> {
-    let states = ask.describe(&topic.partitions)?;
-    let damaged = |number: &PartitionNumber| {
-        let state = states.get(&topic.partitions[number.0 as usize].group);
-        state.is_some_and(|state| state.state == GroupState::Damaged)
+    // A position that was found may have been overtaken by trimming; a wrong offset is the caller's mistake.
+    let out_of_range = if args.subscription.is_some() || args.last.is_some() {
+        OutOfRange::Earliest
+    } else {
+        OutOfRange::Error
     };
-    let end = |number: PartitionNumber| {
-        let state = states.get(&topic.partitions[number.0 as usize].group);
-        match state.and_then(|state| state.error.is_none().then_some(state.high_watermark)) {
-            Some(end) => Ok((number, end)),
-            None => {
-                let message = format!("partition {number} of {} does not serve yet: try again", topic.name);
-                Err(Error::new(Code::NotReady, message))
+    let mut subscriber = client.subscriber(SubscriberSettings {
+        name: args.subscription.clone(),
+        start,
+        out_of_range,
+        ..Default::default()
+    })?;
+    for topic in topics {
+        for (number, partition) in wanted(topic, args) {
+            subscriber.add_partition(&topic.name, number);
+            if let Some(start) = starts.get(&partition.group) {
+                subscriber.seek(&topic.name, number, Start::Offset(*start))?;
             }
         }
-    };
-    let ends: Positions = wanted(topic, only).map(end).collect::<Result<_>>()?;
-    let is_empty = |number: &PartitionNumber| {
-        let state = states.get(&topic.partitions[number.0 as usize].group);
-        state.is_some_and(|state| state.log_start >= state.high_watermark)
-    };
-    let empty = ends.keys().copied().filter(is_empty).collect();
-    let damage = ends.iter().find(|(number, _)| damaged(number)).map(|(number, end)| {
-        let message = format!(
-            "partition {number} of {} is damaged from offset {end} on; stop the node and run `flumen check`",
-            topic.name
-        );
-        Error::new(Code::Corrupt, message)
-    });
-    Ok(Ends { ends, empty, damage })
-}
-
-/// A node refuses an offset behind the end; a reading that ends there must not be faster than its refusal.
-fn is_within(ends: &Positions, wanted: Offset) -> Result<()> {
-    match ends.iter().find(|(_, end)| wanted > **end) {
-        None => Ok(()),
-        Some((number, end)) => {
-            let message = format!(
-                "partition {number} ends at offset {end}, before {wanted}: read from the start or the end"
-            );
-            Err(Error::new(Code::OffsetOutOfRange, message))
-        }
     }
+    Ok(subscriber)
 }
 
 impl<W: Write> Reading<'_, W> {
@@ -205,7 +187,7 @@ impl<W: Write> Reading<'_, W> {
                 continue;
             };
             heard = None;
-            if !self.take(&record)? || (self.is_commit_looked_at() && !self.flush_and_commit()?) {
+            if !self.take(record)? || (self.is_commit_due() && !self.flush_and_commit()?) {
                 return Ok(End::ReaderGone);
             }
             if self.args.to_end && self.ends.is_empty() {
@@ -241,31 +223,57 @@ impl<W: Write> Reading<'_, W> {
         }
     }
 
+    fn tell_company(&mut self) {
+        if self.subscriber.other_readers() > Some(0) && !std::mem::replace(&mut self.has_company, true) {
+            print::note(
+                "note: another reader has this subscription too, and each gets every record: --group shares them",
+            );
+        }
+    }
+
+    /// None of a partition that was added since the reading began.
+    fn group_of(&self, topic: &str, number: PartitionNumber) -> Option<GroupId> {
+        let at = self.topics.binary_search_by_key(&topic, |topic| &topic.name).ok()?;
+        Some(self.topics[at].partitions.get(number.0 as usize)?.group)
+    }
+
+    fn positions(&mut self) -> Positions {
+        let positions = self.subscriber.positions().into_iter();
+        positions
+            .filter_map(|(topic, number, offset)| Some((self.group_of(&topic, number)?, offset)))
+            .collect()
+    }
+
     /// Prints a record. False when nobody reads any more.
-    fn take(&mut self, record: &Record) -> Result<bool> {
-        let number = record.partition;
-        if self.args.to_end {
-            match self.ends.get(&number).copied() {
-                // It came after the reading began, and is for the next one.
-                None => return Ok(true),
-                Some(end) if record.offset >= end => {
-                    self.ends.remove(&number);
-                    self.next.entry(number).or_insert(end);
-                    return Ok(true);
-                }
-                Some(end) if record.offset.plus(1) >= end => drop(self.ends.remove(&number)),
-                Some(_) => {}
+    fn take(&mut self, record: Record) -> Result<bool> {
+        // A member prints all that it gets: it would be kept as read.
+        if let Some(group) =
+            self.group_of(&record.topic, record.partition).filter(|_| self.args.group.is_none())
+        {
+            if self.args.to_end && !self.is_before_end(group, record.offset) {
+                return Ok(true);
+            }
+            Self::tell_gap(&record, self.next.insert(group, record.offset.plus(1)));
+            if let Some(last) = self.args.last.filter(|_| !self.args.per_partition) {
+                return self.newest.add(group, record, last).map(|()| true);
             }
         }
-        self.tell_gap(record);
-        self.next.insert(number, record.offset.plus(1));
         self.printed += 1;
-        told(self.format.write(record, &mut self.out))
+        told(self.format.write(&record, &mut self.out))
+    }
+
+    /// Whether a record is this reading's; else it is for the next one.
+    fn is_before_end(&mut self, group: GroupId, offset: Offset) -> bool {
+        let end = self.ends.get(&group).copied();
+        if end <= Some(offset.plus(1)) {
+            self.ends.remove(&group);
+        }
+        self.next.entry(group).or_insert(offset);
+        Some(offset) < end
     }
 
     /// Says so when records went away before they were read.
-    fn tell_gap(&self, record: &Record) {
-        let expected = self.next.get(&record.partition).copied();
+    fn tell_gap(record: &Record, expected: Option<Offset>) {
         if let Some(expected) = expected.filter(|expected| record.offset > *expected) {
             print::note(&format!(
                 "note: {}/{}: offsets {expected} to {} are gone: trimmed, expired or given up",
@@ -278,17 +286,18 @@ impl<W: Write> Reading<'_, W> {
 
     /// Whether every partition is where it ended when the reading began.
     fn is_at_end(&mut self) -> bool {
-        for (_, number, position) in self.subscriber.positions() {
-            if self.ends.get(&number).is_some_and(|end| position >= *end) {
-                self.ends.remove(&number);
-                self.next.entry(number).or_insert(position);
+        for (group, position) in self.positions() {
+            if self.ends.get(&group).is_some_and(|end| position >= *end) {
+                self.ends.remove(&group);
+                self.next.entry(group).or_insert(position);
             }
         }
         self.ends.is_empty()
     }
 
-    fn is_commit_looked_at(&self) -> bool {
-        self.keeper.is_some() && self.printed.is_multiple_of(LOOK_EVERY_RECORDS)
+    fn is_commit_due(&self) -> bool {
+        (self.keeper.is_some() || self.args.group.is_some())
+            && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_EVERY)
     }
 
     /// Shows what was printed, and then lets the node keep how far that is, every now and then. False when nobody
@@ -297,23 +306,40 @@ impl<W: Write> Reading<'_, W> {
         if !told(self.out.flush())? {
             return Ok(false);
         }
-        if self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_EVERY) {
+        if self.is_commit_due() {
             self.commit()?;
         }
         Ok(true)
     }
 
     fn commit(&mut self) -> Result<()> {
-        let Some(keeper) = &mut self.keeper else { return Ok(()) };
-        // A partition that has shown nothing is kept where it began, so that the next reading begins there too.
-        for (_, number, position) in self.subscriber.positions() {
-            self.next.entry(number).or_insert(position);
+        if let Some(group) = &self.args.group {
+            return self.commit_as_member(group);
         }
-        let known = self.next.len();
-        keeper.keep(&self.next)?;
+        self.tell_company();
+        // A partition that has shown nothing is kept where it began, so that the next reading begins there too.
+        for (group, position) in self.positions() {
+            self.next.entry(group).or_insert(position);
+        }
+        self.keeper.iter_mut().try_for_each(|keeper| keeper.keep(&self.next))?;
         // Until all have begun, it is tried again with each wait.
-        if known > 0 {
+        if !self.next.is_empty() {
             self.last_commit = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    fn commit_as_member(&mut self, name: &str) -> Result<()> {
+        match self.subscriber.commit() {
+            Err(error) if matches!(error.code, Code::UnknownMember | Code::StaleMemberEpoch) => {
+                print::note("note: the group has gone on without this member: its last records come again")
+            }
+            kept => kept?,
+        }
+        self.last_commit = Some(Instant::now());
+        if !self.ends.is_empty() {
+            let kept = subscription::positions(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
+            self.ends.retain(|group, end| kept.get(group).is_none_or(|kept| kept.offset < *end));
         }
         Ok(())
     }

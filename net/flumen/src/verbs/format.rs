@@ -1,17 +1,70 @@
-//! Records as lines: the value alone, or everything as JSON. Bytes that are no text keep their place as
+//! Records as lines: the value alone, a template, or everything as JSON. Bytes that are no text keep their place as
 //! `{"hex": "…"}`. Pure.
 
+use crate::cli::values::unescaped;
+use crate::print::units;
 use flumen_client::Record;
 use serde::{Serialize, Serializer};
 use std::io::{self, Write};
+use std::str::FromStr;
 
 /// How a record becomes a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Format {
     /// The value as it is; a tombstone is an empty line.
+    #[default]
     Value,
     /// One JSON object.
     Json,
+    /// Pieces of text, each with the letter of the field behind it.
+    Template(Vec<(String, char)>),
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Format, String> {
+        let wrong = || {
+            "must be value, json, or a line with some of %t %p %o %k %v %h %d %T, and %% for the sign"
+                .to_owned()
+        };
+        match text {
+            "value" => return Ok(Format::Value),
+            "json" => return Ok(Format::Json),
+            _ if !text.contains('%') => return Err(wrong()),
+            _ => {}
+        }
+        let text = unescaped(text);
+        let (mut pieces, mut rest) = (Vec::new(), text.strip_suffix('\n').unwrap_or(&text));
+        while let Some((before, behind)) = rest.split_once('%') {
+            let field =
+                behind.chars().next().filter(|field| "tpokvshdT%".contains(*field)).ok_or_else(wrong)?;
+            pieces.push((before.to_owned(), field));
+            rest = &behind[1..];
+        }
+        pieces.push((rest.to_owned(), '\n'));
+        Ok(Format::Template(pieces))
+    }
+}
+
+fn write_field(field: char, record: &Record, out: &mut impl Write) -> io::Result<()> {
+    match field {
+        't' => write!(out, "{}", record.topic),
+        'p' => write!(out, "{}", record.partition),
+        'o' => write!(out, "{}", record.offset),
+        'k' => out.write_all(record.key.as_deref().unwrap_or_default()),
+        'v' | 's' => out.write_all(record.value.as_deref().unwrap_or_default()),
+        'h' => {
+            let pairs = record
+                .headers
+                .iter()
+                .map(|one| [&one.key, one.value.as_deref().unwrap_or_default()].join(&b'='));
+            out.write_all(&pairs.collect::<Vec<_>>().join(&b','))
+        }
+        'd' => write!(out, "{}", units::time(record.timestamp)),
+        'T' => write!(out, "{}", record.timestamp.0),
+        itself => write!(out, "{itself}"),
+    }
 }
 
 /// Bytes as a JSON string, or as `{"hex": "…"}` when they are no UTF-8.
@@ -52,10 +105,16 @@ struct HeaderLine<'a> {
 
 impl Format {
     /// Writes a record and a line break.
-    pub(crate) fn write(self, record: &Record, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn write(&self, record: &Record, out: &mut impl Write) -> io::Result<()> {
         match self {
             Format::Value => out.write_all(record.value.as_deref().unwrap_or_default())?,
             Format::Json => serde_json::to_writer(&mut *out, &line(record))?,
+            Format::Template(pieces) => {
+                return pieces.iter().try_for_each(|(text, field)| {
+                    out.write_all(text.as_bytes())?;
+                    write_field(*field, record, out)
+                });
+            }
         }
         out.write_all(b"\n")
     }

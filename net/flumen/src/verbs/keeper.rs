@@ -4,7 +4,7 @@
 use super::ask::Ask;
 use super::subscription;
 use flumen_client::Servers;
-use flumen_model::{Kind, Offset, PartitionNumber, Result};
+use flumen_model::{GroupId, Kind, Offset, Result};
 use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,29 +14,35 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// How far a reader is, by partition: the next offset to read.
-pub(crate) type Positions = BTreeMap<PartitionNumber, Offset>;
+pub(crate) type Positions = BTreeMap<GroupId, Offset>;
 
-/// The positions of one subscription in one topic.
+/// The positions of one subscription.
 pub(crate) struct Keeper {
     servers: Servers,
     name: String,
-    topic: TopicMetadata,
+    epochs: BTreeMap<GroupId, u32>,
     ask: Option<Ask>,
     kept: Positions,
 }
 
 impl Keeper {
     /// Asks where the subscription stopped. One that is new has no positions yet.
-    pub(crate) fn open(mut ask: Ask, servers: &Servers, name: &str, topic: &TopicMetadata) -> Result<Keeper> {
-        let of_group = subscription::positions_or_new(&mut ask, name)?;
-        let groups = topic.partitions.iter().enumerate();
-        let kept = groups
-            .filter_map(|(number, partition)| {
-                Some((PartitionNumber(number as u32), of_group.get(&partition.group)?.offset))
-            })
+    pub(crate) fn open(
+        mut ask: Ask,
+        servers: &Servers,
+        name: &str,
+        topics: &[TopicMetadata],
+    ) -> Result<Keeper> {
+        let kept = subscription::positions_or_new(&mut ask, name)?
+            .into_values()
+            .map(|kept| (kept.group, kept.offset))
             .collect();
-        let (servers, topic) = (servers.clone(), topic.clone());
-        Ok(Keeper { servers, name: name.to_owned(), topic, ask: Some(ask), kept })
+        let epochs = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|one| (one.group, one.leader_epoch))
+            .collect();
+        Ok(Keeper { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), kept })
     }
 
     /// What the node keeps.
@@ -46,16 +52,16 @@ impl Keeper {
 
     /// Makes the node keep these.
     pub(crate) fn keep(&mut self, positions: &Positions) -> Result<()> {
-        let moved = |(number, offset): &(&PartitionNumber, &Offset)| self.kept.get(number) != Some(*offset);
-        let moved: Positions =
-            positions.iter().filter(moved).map(|(number, offset)| (*number, *offset)).collect();
+        let mut moved = positions.clone();
+        moved.retain(|group, offset| self.kept.get(group) != Some(offset));
         if moved.is_empty() {
             return Ok(());
         }
-        let position = |(number, offset): (&PartitionNumber, &Offset)| {
-            let partition = &self.topic.partitions[number.0 as usize];
-            let (group, leader_epoch) = (partition.group, partition.leader_epoch);
-            Position { group, offset: *offset, leader_epoch, metadata: String::new() }
+        let position = |(&group, &offset)| Position {
+            group,
+            offset,
+            leader_epoch: self.epochs[&group],
+            metadata: String::new(),
         };
         let positions = moved.iter().map(position).collect();
         self.commit(&CommitPositionsRequest { subscription: self.name.clone(), positions })?;

@@ -1,5 +1,5 @@
-//! Lines as records: reading them with a bound, and splitting a key off. Bytes are taken as they are; only the line
-//! feed is not part of a line.
+//! Lines as records: reading them with a bound, and splitting a key off. Only the line feed is not part of a line, unless
+//! it is read as text.
 
 use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
@@ -15,17 +15,22 @@ pub(crate) struct Lines<R> {
     line: Vec<u8>,
     number: u64,
     bytes: u64,
+    /// The last line was too long, and has not ended yet.
+    is_within: bool,
 }
 
 impl<R: BufRead> Lines<R> {
     /// The lines of `reader`, which is called `name` in errors.
     pub(crate) fn new(reader: R, name: impl Into<String>) -> Lines<R> {
-        Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0 }
+        Lines { reader, name: name.into(), line: Vec::new(), number: 0, bytes: 0, is_within: false }
     }
 
     /// The next line without its line feed. A last line needs none.
     pub(crate) fn next(&mut self) -> Result<Option<&[u8]>> {
         self.line.clear();
+        if std::mem::take(&mut self.is_within) {
+            self.bytes += self.reader.skip_until(b'\n').map_err(|error| self.failed(&error))? as u64;
+        }
         let bound = LINE_BYTES_MAX as u64 + 2;
         let read = self.reader.by_ref().take(bound).read_until(b'\n', &mut self.line);
         let read = read.map_err(|error| self.failed(&error))?;
@@ -34,10 +39,9 @@ impl<R: BufRead> Lines<R> {
         }
         self.number += 1;
         self.bytes += read as u64;
-        if self.line.last() == Some(&b'\n') {
-            self.line.pop();
-        }
+        let has_ended = self.line.pop_if(|last| *last == b'\n').is_some();
         if self.line.len() > LINE_BYTES_MAX {
+            self.is_within = !has_ended;
             let message = format!(
                 "{} line {}: the line has more than {LINE_BYTES_MAX} bytes, which no record may have",
                 self.name, self.number
@@ -50,6 +54,11 @@ impl<R: BufRead> Lines<R> {
     /// The number of the line read last, from 1.
     pub(crate) fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Where that line is, for people.
+    pub(crate) fn place(&self) -> String {
+        format!("{} line {}", self.name, self.number)
     }
 
     /// Bytes read, line feeds included.
@@ -67,6 +76,31 @@ impl<R: Read> Lines<io::BufReader<R>> {
     pub(crate) fn is_drained(&self) -> bool {
         self.reader.buffer().is_empty()
     }
+}
+
+/// A line without what an editor has put around it, and what that was.
+pub(crate) fn as_text(line: &[u8], is_first: bool) -> Result<(&[u8], Option<&'static str>)> {
+    if is_first
+        && matches!(
+            line,
+            [0xff, 0xfe, ..]
+                | [0xfe, 0xff, ..]
+                | [b' '..=b'~', 0, b' '..=b'~', 0, b' '..=b'~', 0, ..]
+                | [0, b' '..=b'~', 0, b' '..=b'~', 0, b' '..=b'~', ..]
+        )
+    {
+        let message = "it is UTF-16: convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw";
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let unmarked = line.strip_prefix("\u{feff}".as_bytes()).filter(|_| is_first);
+    let bare = unmarked.unwrap_or(line).strip_suffix(b"\r");
+    let lost = match (unmarked, bare) {
+        (None, None) => None,
+        (Some(_), None) => Some("a byte order mark"),
+        (None, Some(_)) => Some("a carriage return"),
+        (Some(_), Some(_)) => Some("a byte order mark and a carriage return"),
+    };
+    Ok((bare.or(unmarked).unwrap_or(line), lost))
 }
 
 /// Key and value of a line: the key stands before the first `separator`. Without one in the line, it is all value.

@@ -2,19 +2,20 @@
 //! written.
 
 use super::ask::{Ask, settings};
-use super::lines::{Lines, split};
+use super::lines::{Lines, as_text, split};
 use crate::cli::records::{Acks, Compression, ProduceArgs};
+use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::print::{self, Form, progress, units};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{NewRecord, ProducerSettings, Servers};
+use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Read from a file or a pipe at once.
@@ -31,6 +32,7 @@ struct Written {
     /// Bytes of their keys and values.
     bytes: u64,
     failed: u64,
+    skipped: u64,
     seconds: f64,
 }
 
@@ -40,6 +42,8 @@ struct Input {
     /// A person or a program may be at the other end: what came must not wait for what comes.
     live: bool,
     bar: ProgressBar,
+    /// Whether it was said that a line has lost something.
+    has_lost: bool,
 }
 
 impl Input {
@@ -47,9 +51,9 @@ impl Input {
         let of = |reader: Box<dyn Read>, name: &str| {
             Lines::new(BufReader::with_capacity(READ_BYTES, reader), name)
         };
-        let Some(path) = file else {
+        let Some(path) = file.filter(|path| *path != Path::new("-")) else {
             let lines = of(Box::new(std::io::stdin()), "standard input");
-            return Ok(Input { lines, live: true, bar: ProgressBar::hidden() });
+            return Ok(Input { lines, live: true, bar: ProgressBar::hidden(), has_lost: false });
         };
         let name = path.display().to_string();
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
@@ -64,17 +68,21 @@ impl Input {
         } else {
             ProgressBar::hidden()
         };
-        Ok(Input { lines: of(Box::new(file), &name), live: !metadata.is_file(), bar })
+        Ok(Input { lines: of(Box::new(file), &name), live: !metadata.is_file(), bar, has_lost: false })
     }
 }
 
 /// A producer and what has become of its records.
 struct Writing {
     producer: Producer,
-    topic: Arc<str>,
+    /// What all records have.
+    pattern: NewRecord,
+    separator: Option<String>,
+    /// A larger record may be too large: it is waited for, so that its line is known and no later one is written.
+    sure_bytes: usize,
     sent: u64,
     sent_bytes: u64,
-    finished: u64,
+    skipped: u64,
     failed: u64,
     first_error: Option<Error>,
 }
@@ -87,25 +95,72 @@ impl Writing {
             Ask::partition(&topic, number)?;
         }
         let client = Client::of_servers(servers.clone(), settings());
-        let producer = client.producer(producer_settings(args))?;
-        let topic = Arc::from(args.topic.as_str());
-        Ok(Writing { producer, topic, sent: 0, sent_bytes: 0, finished: 0, failed: 0, first_error: None })
+        let set = topic
+            .settings
+            .iter()
+            .find(|(key, _)| key == "max.message.bytes")
+            .and_then(|(_, bytes)| bytes.parse().ok());
+        let sure_bytes = set.unwrap_or(usize::MAX).min(ORDINARY_BATCH_BYTES_MAX) / 2;
+        let usual = producer_settings(args);
+        let producer =
+            client.producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(sure_bytes), ..usual })?;
+        let pattern = NewRecord {
+            partition: args.partition,
+            key: args.key.clone().map(Into::into),
+            headers: args.header.clone(),
+            ..NewRecord::to(args.topic.as_str())
+        };
+        let separator = args.key_separator.as_deref().map(unescaped);
+        Ok(Writing {
+            producer,
+            pattern,
+            separator,
+            sure_bytes,
+            sent: 0,
+            sent_bytes: 0,
+            skipped: 0,
+            failed: 0,
+            first_error: None,
+        })
     }
 
     fn send(&mut self, line: &[u8], args: &ProduceArgs) -> Result<()> {
-        let (key, value) = split(line, args.key_separator.as_deref().map(str::as_bytes));
-        let mut record = NewRecord::to(self.topic.clone()).value(value.to_vec());
-        record.key = key.map(|key| key.to_vec().into());
-        record.partition = args.partition;
-        self.sent_bytes += (key.map_or(0, <[u8]>::len) + value.len()) as u64;
+        let (key, value) = split(line, self.separator.as_deref().map(str::as_bytes));
+        let mut record = self.pattern.clone();
+        record.key = key.map(|key| key.to_vec().into()).or(record.key);
+        record.value =
+            (args.null.as_deref().map(str::as_bytes) != Some(value)).then(|| value.to_vec().into());
+        let bytes: usize = record.key.iter().chain(&record.value).map(|part| part.len()).sum();
+        if bytes > self.sure_bytes {
+            self.producer.send_record(&record)?;
+        } else {
+            self.producer.send(&record)?;
+        }
+        self.sent_bytes += bytes as u64;
         self.sent += 1;
-        self.producer.send(&record).map(drop)
+        Ok(())
+    }
+
+    /// Sends the next line, if there is one.
+    fn send_next(&mut self, input: &mut Input, args: &ProduceArgs) -> Result<bool> {
+        let is_first = input.lines.number() == 0;
+        let Some(line) = input.lines.next()? else { return Ok(false) };
+        let text = if args.raw { Ok((line, None)) } else { as_text(line, is_first) };
+        let sent = text.and_then(|(line, lost)| self.send(line, args).map(|()| lost));
+        let lost = sent
+            .map_err(|error| Error::new(error.code, format!("{}: {}", input.lines.place(), error.message)))?;
+        if let Some(lost) = lost.filter(|_| !std::mem::replace(&mut input.has_lost, true)) {
+            print::note(&format!(
+                "note: {} loses {lost}, as later ones may; --raw keeps every byte",
+                input.lines.place()
+            ));
+        }
+        Ok(true)
     }
 
     /// Collects fates. False when one was bad.
     fn look(&mut self) -> bool {
         while let Some((_, result)) = self.producer.next_completed() {
-            self.finished += 1;
             if let Err(error) = result {
                 self.failed += 1;
                 self.first_error.get_or_insert(error);
@@ -125,8 +180,20 @@ impl Writing {
             if input.live && input.lines.is_drained() && !self.flush() {
                 return Ok(());
             }
-            let Some(line) = input.lines.next()? else { return Ok(()) };
-            self.send(line, args)?;
+            match self.send_next(input, args) {
+                Ok(true) => {}
+                Err(error) if error.code == Code::BatchTooLarge && args.skip_too_large => {
+                    self.skipped += 1;
+                    print::note(&format!("note: skipped {}", error.message));
+                }
+                Err(error) if error.code == Code::BatchTooLarge => {
+                    return Err(Error::new(
+                        error.code,
+                        format!("{}; --skip-too-large goes on behind it", error.message),
+                    ));
+                }
+                ended => return ended.map(drop),
+            }
             if self.sent.is_multiple_of(LOOK_EVERY_LINES) {
                 input.bar.set_position(input.lines.bytes());
                 if !self.look() {
@@ -168,6 +235,7 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, form: Form) -> Result<E
         records: writing.sent - writing.failed,
         bytes: writing.sent_bytes,
         failed: writing.failed,
+        skipped: writing.skipped,
         seconds: took.as_secs_f64(),
     };
     print::note(&summary(&written, args.acks, took));
@@ -191,6 +259,9 @@ fn summary(written: &Written, acks: Acks, took: Duration) -> String {
         units::count(units::per_second(written.records, took)),
         units::bytes(units::per_second(written.bytes, took)),
     );
+    if written.skipped > 0 {
+        text.push_str(&format!("; {} skipped as too large", units::count(written.skipped)));
+    }
     if written.failed > 0 {
         text.push_str(&format!("; {} failed", units::count(written.failed)));
     }

@@ -4,7 +4,7 @@ mod take;
 
 use super::ask::{Ask, now, settings};
 use super::consume;
-use crate::cli::records::{ConsumeArgs, RecordFormat};
+use crate::cli::records::ConsumeArgs;
 use crate::cli::topic::QueueCommand;
 use crate::cli::values::Position;
 use crate::exit::Exit;
@@ -114,15 +114,8 @@ fn dead(name: &str, servers: &Servers, form: Form) -> Result<Exit> {
         // A queue that has given nothing up has no such topic.
         return ask.topic(name).map(|_| Exit::Ok);
     }
-    let args = ConsumeArgs {
-        topic,
-        partition: None,
-        from: Position::Start,
-        to_end: true,
-        count: None,
-        subscription: None,
-        format: RecordFormat::Value,
-    };
+    let args =
+        ConsumeArgs { topics: vec![topic], from: Position::Start, to_end: true, ..ConsumeArgs::default() };
     consume::run(&args, servers, form)
 }
 

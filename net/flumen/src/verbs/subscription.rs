@@ -4,7 +4,7 @@ use super::ask::{Ask, now};
 use super::queue::is_queue;
 use crate::cli::topic::{ResetSubscription, SubscriptionCommand};
 use crate::print::table::{Side, Table};
-use crate::print::{Form, units};
+use crate::print::{self, Form, units};
 use flumen_client::Servers;
 use flumen_engine::figures::unread;
 use flumen_model::batch::Batches;
@@ -13,11 +13,13 @@ use flumen_model::topic::check_name;
 use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis, records};
 use flumen_wire::{
     CommitPositionsRequest, CommittedPosition, DeleteSubscriptionRequest, FetchPositionsRequest,
-    FetchRequest, GroupDescription, ListSubscriptionsRequest, PartitionMetadata, Position, TopicMetadata,
+    FetchRequest, GroupDescription, ListSubscriptionsRequest, PartitionMetadata, Position, ReadersReply,
+    ReadersRequest, TopicMetadata,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
 
 /// A record larger than so many bytes is refused by the reader of a compressed batch.
 const OPENED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
@@ -25,6 +27,16 @@ const OPENED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 #[derive(Serialize)]
 struct List {
     subscriptions: Vec<String>,
+    details: Vec<Listed>,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    members: usize,
+    readers: u32,
+    lag_records: u64,
+    topics: BTreeSet<String>,
 }
 
 #[derive(Serialize)]
@@ -33,6 +45,8 @@ struct Described {
     lag_records: u64,
     lag_seconds: f64,
     positions: Vec<Lag>,
+    members: Vec<String>,
+    readers: u32,
 }
 
 /// How far behind a position is.
@@ -72,14 +86,13 @@ struct Named {
 pub(crate) fn run(command: &SubscriptionCommand, servers: &Servers, form: Form) -> Result<()> {
     let mut ask = Ask::connect(servers)?;
     match command {
-        SubscriptionCommand::List => {
-            let list = List { subscriptions: ask.node(&ListSubscriptionsRequest {})?.names };
-            form.answer(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
-            Ok(())
+        SubscriptionCommand::List { long } => {
+            list(&mut ask, *long || form == Form::Json || std::io::stdout().is_terminal(), form)
         }
         SubscriptionCommand::Describe { name } => describe(&mut ask, name, form),
         SubscriptionCommand::Reset(args) => reset(&mut ask, args, form),
         SubscriptionCommand::Delete { name } => {
+            check_unread(&mut ask, name)?;
             ask.node(&DeleteSubscriptionRequest { subscription: name.clone() })?;
             form.answer(&Named { name: name.clone() }, |it| format!("deleted subscription {}\n", it.name));
             Ok(())
@@ -87,8 +100,79 @@ pub(crate) fn run(command: &SubscriptionCommand, servers: &Servers, form: Form) 
     }
 }
 
+fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
+    let mut list = List { subscriptions: ask.node(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
+    if !is_long {
+        form.answer(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
+        return Ok(());
+    }
+    let topics = ask.topics()?;
+    let names: BTreeMap<_, _> =
+        places(&topics).map(|(topic, _, partition)| (partition.group, &topic.name)).collect();
+    let states = ask.describe(places(&topics).map(|(_, _, partition)| partition))?;
+    let lag = |at: &CommittedPosition| {
+        states.get(&at.group).map_or(0, |state| unread(at.offset, state.log_start, state.high_watermark).1)
+    };
+    let mut table = Table::new(&[
+        ("NAME", Side::Left),
+        ("MEMBERS", Side::Right),
+        ("READERS", Side::Right),
+        ("LAG", Side::Right),
+        ("TOPICS", Side::Left),
+    ]);
+    for name in &list.subscriptions {
+        let (positions, ReadersReply { members, readers }) =
+            (positions(ask, name)?.unwrap_or_default(), readers(ask, name)?);
+        let topics: BTreeSet<String> =
+            positions.keys().filter_map(|group| names.get(group).copied().cloned()).collect();
+        let lag_records = positions.values().map(lag).sum();
+        table.row([
+            name.escape_debug().to_string(),
+            members.len().to_string(),
+            readers.to_string(),
+            units::count(lag_records),
+            Vec::from_iter(topics.clone()).join(","),
+        ]);
+        list.details.push(Listed {
+            name: name.clone(),
+            members: members.len(),
+            readers,
+            lag_records,
+            topics,
+        });
+    }
+    form.answer(&list, |_| table.to_string());
+    Ok(())
+}
+
+/// Who reads under a name; nobody, as far as an earlier release knows.
+fn readers(ask: &mut Ask, name: &str) -> Result<ReadersReply> {
+    let told = ask.if_newest(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
+    Ok(told.unwrap_or(ReadersReply { members: Vec::new(), readers: 0 }))
+}
+
+/// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
+fn check_unread(ask: &mut Ask, name: &str) -> Result<()> {
+    const MOMENT: Duration = Duration::from_secs(1);
+    let began = Instant::now();
+    loop {
+        let told = readers(ask, name)?;
+        match told.members.len() as u64 + u64::from(told.readers) {
+            0 => return Ok(()),
+            _ if began.elapsed() < MOMENT => std::thread::sleep(MOMENT / 20),
+            running => {
+                let running = units::counted(running, "reader");
+                let message = format!(
+                    "{name} has {running} running: stop all first; members that were killed count for 45 s more"
+                );
+                return Err(Error::new(Code::GroupNotEmpty, message));
+            }
+        }
+    }
+}
+
 /// A subscription's positions by group; none when there is no such subscription.
-fn positions(ask: &mut Ask, name: &str) -> Result<Option<BTreeMap<GroupId, CommittedPosition>>> {
+pub(crate) fn positions(ask: &mut Ask, name: &str) -> Result<Option<BTreeMap<GroupId, CommittedPosition>>> {
     match ask.node(&FetchPositionsRequest { subscription: name.to_owned() }) {
         Ok(reply) => {
             Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
@@ -125,11 +209,14 @@ fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
         let Some(state) = states.get(&partition.group) else { continue };
         lags.push(lag(ask, &topic.name, number as u32, partition, state, &positions[&partition.group])?);
     }
+    let ReadersReply { members, readers } = readers(ask, name)?;
     let described = Described {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
         lag_seconds: lags.iter().map(|lag| lag.lag_seconds).fold(0.0, f64::max),
         positions: lags,
+        members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
+        readers,
     };
     form.answer(&described, Described::text);
     Ok(())
@@ -204,7 +291,13 @@ impl Described {
             ]);
         }
         let lag = units::counted(self.lag_records, "record");
-        format!("{}  lag {lag}, {} behind\n\n{table}", self.name, behind(self.lag_records, self.lag_seconds))
+        let members: String =
+            self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect();
+        format!(
+            "{}  lag {lag}, {} behind\n{members}\n{table}",
+            self.name,
+            behind(self.lag_records, self.lag_seconds)
+        )
     }
 }
 
@@ -228,7 +321,13 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
     let mut moved = Moved { name: args.name.clone(), positions: Vec::new() };
     let known = positions(ask, &args.name)?.unwrap_or_default();
     let mut positions = Vec::new();
-    for (topic, number, partition) in places(&topics) {
+    for topic in &topics {
+        args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
+    }
+    let is_meant = |number: usize| {
+        args.partition.is_empty() || args.partition.iter().any(|meant| meant.0 as usize == number)
+    };
+    for (topic, number, partition) in places(&topics).filter(|(_, number, _)| is_meant(*number)) {
         let offset = within(ask, topic, number, partition, args)?;
         let before = known.get(&partition.group).map_or(Offset(0), |known| known.offset);
         if topic.name == args.name && is_queue(topic) && offset > before {
@@ -250,7 +349,12 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
             offset: offset.0,
         });
     }
-    ask.node(&CommitPositionsRequest { subscription: args.name.clone(), positions })?;
+    if args.dry_run {
+        print::note("note: a dry run: nothing is moved");
+    } else {
+        check_unread(ask, &args.name)?;
+        ask.node(&CommitPositionsRequest { subscription: args.name.clone(), positions })?;
+    }
     form.answer(&moved, |moved| {
         let mut table =
             Table::new(&[("TOPIC", Side::Left), ("PARTITION", Side::Right), ("POSITION", Side::Right)]);

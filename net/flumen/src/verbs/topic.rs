@@ -2,14 +2,15 @@
 
 use super::ask::{self, Ask};
 use super::orders;
-use crate::cli::topic::{AlterTopic, CreateTopic, TopicCommand, TrimTopic};
+use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
+use crate::cli::values::pattern;
 use crate::print::table::{Side, Table};
-use crate::print::{Form, units};
+use crate::print::{self, Form, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
 use flumen_model::limits::Limits;
 use flumen_model::topic::{Effective, TopicSettings};
-use flumen_model::{Code, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GroupDescription, GroupState,
     GrowTopicRequest, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata, TrimRequest,
@@ -28,8 +29,8 @@ struct Listed {
 }
 
 #[derive(Serialize)]
-struct List {
-    topics: Vec<Listed>,
+struct List<T> {
+    topics: Vec<T>,
 }
 
 /// A topic in full.
@@ -127,24 +128,59 @@ pub(crate) fn run(command: &TopicCommand, servers: &Servers, form: Form) -> Resu
     match command {
         TopicCommand::Create(args) => create(&mut ask, args, form),
         TopicCommand::List => list(&mut ask, form),
-        TopicCommand::Describe { name } => describe(&mut ask, name, form),
+        TopicCommand::Describe { name } => describe(&mut ask, name.as_ref(), form),
         TopicCommand::Alter(args) => alter(&mut ask, args, form),
         TopicCommand::Trim(args) => trim(&mut ask, args, form),
-        TopicCommand::Delete { name } => {
-            ask.node(&DeleteTopicRequest { name: name.clone() })?;
-            form.answer(&Named { name: name.clone() }, |topic| format!("deleted {}\n", topic.name));
-            Ok(())
+        TopicCommand::Delete(args) => delete(&mut ask, args, form),
+    }
+}
+
+fn delete(ask: &mut Ask, args: &DeleteTopics, form: Form) -> Result<()> {
+    let deleted = |topic: &Named| format!("deleted {}\n", topic.name);
+    if let [name] = &args.topics[..]
+        && pattern(name, args.regex)?.is_none()
+    {
+        ask.node(&DeleteTopicRequest { name: name.clone() })?;
+        form.answer(&Named { name: name.clone() }, deleted);
+        return Ok(());
+    }
+    let topics: Vec<_> =
+        ask.matching(&args.topics, args.regex)?.into_iter().map(|topic| Named { name: topic.name }).collect();
+    if !args.yes {
+        topics.iter().for_each(|topic| print::note(&format!("  {}", topic.name)));
+        if !print::agrees(&format!(
+            "Delete {} with all records, for good?",
+            units::counted(topics.len() as u64, "topic")
+        )) {
+            return Err(Error::new(
+                Code::InvalidRequest,
+                "nothing was deleted: answer yes on a terminal, or give --yes",
+            ));
         }
     }
+    let mut done = List { topics: Vec::new() };
+    let ended = topics.into_iter().try_for_each(|topic| {
+        ask.node(&DeleteTopicRequest { name: topic.name.clone() }).map(|_| done.topics.push(topic))
+    });
+    form.answer(&done, |done| done.topics.iter().map(deleted).collect());
+    ended
 }
 
 fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
     let queue = args.queue.then(|| ("queue".to_owned(), "true".to_owned()));
     let set = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
     let settings = queue.into_iter().chain(set).collect();
-    let request = CreateTopicRequest { name: args.name.clone(), partitions: args.partitions, settings };
-    let id = ask.node(&request)?.id.to_string();
-    let created = Created { name: args.name.clone(), id, partitions: args.partitions };
+    let request =
+        CreateTopicRequest { name: args.name.clone(), partitions: args.partitions.unwrap_or(1), settings };
+    let by_default = match args.partitions {
+        Some(_) => None,
+        None => ask.if_newest(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
+    };
+    let (id, partitions) = match by_default {
+        Some(made) => (made.id.to_string(), ask.topic(&args.name)?.partitions.len() as u32),
+        None => (ask.node(&request)?.id.to_string(), request.partitions),
+    };
+    let created = Created { name: args.name.clone(), id, partitions };
     form.answer(&created, |topic| {
         format!("created {} with {}\n", topic.name, units::counted(topic.partitions.into(), "partition"))
     });
@@ -221,26 +257,35 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
-    let topic = ask.topic(name)?;
+fn describe(ask: &mut Ask, name: Option<&String>, form: Form) -> Result<()> {
+    let topics = match name {
+        Some(name) => ask.matching(std::slice::from_ref(name), false)?,
+        None => ask.topics()?,
+    };
+    let all = List { topics: topics.iter().map(|topic| described(ask, topic)).collect::<Result<_>>()? };
+    match &all.topics[..] {
+        [only] if Some(&only.name) == name => form.answer(only, Described::text),
+        _ => form.answer(&all, |all| all.topics.iter().map(Described::text).collect::<Vec<_>>().join("\n")),
+    }
+    Ok(())
+}
+
+fn described(ask: &mut Ask, topic: &TopicMetadata) -> Result<Described> {
     let states = ask.describe(&topic.partitions)?;
-    let placed =
-        match ask::newest(ask.server(), &ReplicasRequest { topic: topic.name.clone() }, &ask::settings()) {
-            Err(error) if error.code == Code::Unsupported => Vec::new(),
-            told => told?.partitions,
-        };
+    let placed = ask
+        .if_newest(&ReplicasRequest { topic: topic.name.clone() })?
+        .map(|told| told.partitions)
+        .unwrap_or_default();
     let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| Partition {
         placed: placed.get(number).map(Placed::of),
         ..Partition::of(number as u32, partition, states.get(&partition.group))
     });
-    let described = Described {
+    Ok(Described {
         name: topic.name.clone(),
         id: topic.id.to_string(),
         settings: settings(&topic.settings),
         partitions: partitions.collect(),
-    };
-    form.answer(&described, Described::text);
-    Ok(())
+    })
 }
 
 /// Every setting with the value that holds. What the topic leaves to the limits of its node is not known here.

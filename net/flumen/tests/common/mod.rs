@@ -258,3 +258,36 @@ pub fn said(output: &Output) -> String {
 pub fn lines(text: &str) -> Vec<&str> {
     text.lines().collect()
 }
+
+/// A node with an empty directory of its own.
+pub fn node() -> (tempfile::TempDir, Node) {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start(&directory.path().join("data"));
+    (directory, node)
+}
+
+/// `from..=to`, one a line.
+pub fn numbers(from: u32, to: u32) -> String {
+    (from..=to).map(|number| format!("{number}\n")).collect()
+}
+
+pub fn sorted(text: &str) -> Vec<u32> {
+    let mut all: Vec<u32> = text.lines().map(|line| line.parse().unwrap()).collect();
+    all.sort_unstable();
+    all
+}
+
+/// Waits until something is so.
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = std::time::Instant::now();
+    while !is_so() {
+        assert!(began.elapsed().as_secs() < 90, "never: {what}");
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+}
+
+/// Asserts an exit code, and that something is said.
+#[track_caller]
+pub fn assert_says(output: &Output, code: i32, text: &str) {
+    assert!(output.status.code() == Some(code) && said(output).contains(text), "{}", said(output));
+}

@@ -49,6 +49,10 @@ pub(crate) const REQUESTS: &[(FrameKind, &str)] = &[
     (FrameKind::Recover, "01000000 02000000 01"),
     (FrameKind::GrowTopic, "01000000 74 05000000"),
     (FrameKind::Replicas, "01000000 74"),
+    (FrameKind::Heartbeat, "01000000 74 01000000 74 ffffffff 01000000 74 01000000 01000000 74 00000000"),
+    (FrameKind::CommitAsMember, "01000000 74 01000000 74 03000000 00000000"),
+    (FrameKind::Readers, "01000000 74 01"),
+    (FrameKind::Copy, "1000000000000000 ffffffffffffffff 0200000000000000 0300000000000000"),
 ];
 
 pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
@@ -107,6 +111,13 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
     ),
     (FrameKind::GrowTopic, "0000 0700000000000000"),
     (FrameKind::Replicas, "0000 01000000 02000000 01000000 02000000 0100 00000000"),
+    (
+        FrameKind::Heartbeat,
+        "0000 03000000 09000000 01000000 01000000 74 00000000000000000000000000000000 01000000 02000000",
+    ),
+    (FrameKind::CommitAsMember, "0000"),
+    (FrameKind::Readers, "0000 01000000 01000000 74 01000000 74 02000000"),
+    (FrameKind::Copy, "0000 0100000000000000 0200000000000000 0400000000000000 01000000 74"),
 ];
 
 /// Both directions of a kind against its golden bytes.
@@ -423,6 +434,31 @@ fn orders_to_a_cluster_are_golden() {
         records_missing: 5,
     };
     check(RecoverRequest { lost: vec![node], is_confirmed: true }, RecoverReply { losses: vec![loss] });
+    let assigned = vec![AssignedTopic {
+        name: t(),
+        id: TopicId(uuid::Uuid::nil()),
+        partitions: vec![flumen_model::PartitionNumber(2)],
+    }];
+    check(
+        HeartbeatRequest {
+            subscription: t(),
+            member: t(),
+            epoch: -1,
+            client_id: t(),
+            topics: vec![t()],
+            owned: vec![],
+        },
+        HeartbeatReply { epoch: 3, again_ms: 9, assigned },
+    );
+    check(CommitAsMemberRequest { subscription: t(), member: t(), epoch: 3, positions: vec![] }, Empty);
+    check(
+        ReadersRequest { subscription: t(), is_reader: true },
+        ReadersReply { members: vec![(t(), t())], readers: 2 },
+    );
+    check(
+        CopyRequest { group: GroupId(16), from: None, to: Offset(2), position: 3 },
+        CopyReply { journal_bytes: 1, end: Offset(2), bytes: 4, piece: t().into() },
+    );
     check(GrowTopicRequest { name: t(), partitions: 5 }, MetadataVersion { metadata_version: 7 });
     let placed =
         PartitionReplicas { leader: Some(node), wanted: vec![(node, ShardId(1))], before: Vec::new() };

@@ -2,6 +2,7 @@
 //! read, and goes on without a gap or a repeat after every loss. Records of a partition come in order.
 
 mod committing;
+mod member;
 mod placing;
 
 use crate::core::agenda::Agenda;
@@ -58,6 +59,10 @@ pub struct SubscriberEngine {
     records: VecDeque<Record>,
     reading: Option<(PartId, Offset)>,
     errors: VecDeque<Error>,
+    member: Option<member::Member>,
+    /// The request that tells the node of this reader, over the connection that stands; and who else read when it began.
+    announced: Option<u32>,
+    others: Option<u32>,
 }
 
 impl SubscriberEngine {
@@ -81,26 +86,41 @@ impl SubscriberEngine {
             records: VecDeque::new(),
             reading: None,
             errors: VecDeque::new(),
+            member: None,
+            announced: None,
+            others: None,
         })
     }
 
     /// Reads all partitions of a topic too. Step afterwards.
     pub fn add_topic(&mut self, topic: &str) {
-        self.whole_topics.push(topic.into());
+        match &mut self.member {
+            Some(member) => member.topics.push(topic.into()),
+            None => self.whole_topics.push(topic.into()),
+        }
     }
 
     /// Reads a partition too. Step afterwards.
     pub fn add_partition(&mut self, topic: &str, number: PartitionNumber, now: Moment) {
-        if self.find(topic, number).is_none() {
+        let message = "a member reads the partitions that its group gives it: add the topic";
+        match self.member {
+            Some(_) => self.errors.push_back(Error::new(Code::InvalidRequest, message)),
+            None => drop(self.part_of(topic, number, now)),
+        }
+    }
+
+    fn part_of(&mut self, topic: &str, number: PartitionNumber, now: Moment) -> PartId {
+        self.find(topic, number).unwrap_or_else(|| {
             let backoff = Backoff::new(self.session.settings());
             self.parts.push(Part::new(topic.into(), number, backoff));
             self.agenda.schedule(self.parts.len() - 1, now);
-        }
+            self.parts.len() - 1
+        })
     }
 
     /// Goes on somewhere else in a partition; what is queued of it is forgotten. Step afterwards.
     pub fn seek(&mut self, topic: &str, number: PartitionNumber, to: Start, now: Moment) -> Result<()> {
-        let id = self.find(topic, number).ok_or_else(|| {
+        let id = self.find(topic, number).filter(|id| self.may_read(*id)).ok_or_else(|| {
             let message = format!("partition {number} of topic {topic} is not read here: add it first");
             Error::new(Code::InvalidRequest, message)
         })?;
@@ -122,11 +142,16 @@ impl SubscriberEngine {
 
     /// The next record, if one is here. It may allow the node to push more: write what is queued afterwards.
     pub fn next_read(&mut self, now: Moment) -> Option<Read> {
+        if let Some(member) = &mut self.member {
+            member.has_lent = false;
+            self.settle_member(now);
+        }
         loop {
             if let Some(record) = self.records.pop_front() {
                 let (id, behind) = self.reading.expect("records are some part's");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 self.parts[id].position = Some(position);
+                self.member.iter_mut().for_each(|member| member.has_lent = true);
                 return Some(Read::Record(record));
             }
             if let Some(error) = self.errors.pop_front() {
@@ -149,7 +174,35 @@ impl SubscriberEngine {
                 }
             }
         }
-        None
+        let is_asking = !self.whole_topics.is_empty() || self.member.is_some();
+        self.session.trouble(ShardId(0)).filter(|_| is_asking).cloned()
+    }
+
+    /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.
+    pub fn other_readers(&self) -> Option<u32> {
+        self.others
+    }
+
+    /// Tells the node that this connection reads under a name.
+    fn announce(&mut self, now: Moment) {
+        if let (Some(name), None, None) = (&self.settings.name, &self.member, self.announced)
+            && let Some(connection) = self.session.link(Place::asked(ShardId(0)), now)
+            && connection.check_has(FrameKind::Readers).is_ok()
+        {
+            self.announced =
+                connection.send(&ReadersRequest { subscription: name.clone(), is_reader: true }).ok();
+        }
+    }
+
+    fn take_readers(&mut self, body: &Bytes) {
+        if let (None, Ok(reply)) = (self.others, decode_reply::<ReadersRequest>(body))
+            && *self.others.insert(reply.readers + reply.members.len() as u32) > 0
+        {
+            tracing::warn!(
+                subscription = self.settings.name,
+                "others read under this name, and each gets every record: share them as a group"
+            );
+        }
     }
 
     fn find(&self, topic: &str, number: PartitionNumber) -> Option<PartId> {
@@ -215,8 +268,8 @@ impl SubscriberEngine {
         }
     }
 
-    /// Ends a part with an error. Its position stays.
-    pub(super) fn end(&mut self, id: PartId, error: Error, now: Moment) {
+    /// Ends a part. Its position stays.
+    fn stop(&mut self, id: PartId, now: Moment) {
         self.unsubscribe(id, now);
         self.drop_open(id);
         let part = &mut self.parts[id];
@@ -224,6 +277,10 @@ impl SubscriberEngine {
         part.queued_bytes = 0;
         part.phase = Phase::Ended;
         self.commits.lost(id);
+    }
+
+    pub(super) fn end(&mut self, id: PartId, error: Error, now: Moment) {
+        self.stop(id, now);
         let part = &self.parts[id];
         let message = format!("partition {} of topic {}: {}", part.number, part.topic, error.message);
         self.errors.push_back(Error::new(error.code, message));
@@ -231,13 +288,21 @@ impl SubscriberEngine {
 
     fn take_notice(&mut self, notice: Notice, now: Moment) {
         match notice {
-            Notice::Up => self.schedule_all(now),
+            Notice::Up => {
+                self.announce(now);
+                self.schedule_all(now);
+            }
             Notice::Down(place) => self.lost(place, now),
             Notice::Refused(error) => {
                 self.commits.end_all(&error);
                 self.errors.push_back(error);
             }
             Notice::Routes => self.check_homes(now),
+            Notice::Reply { place, correlation, body }
+                if place == Place::asked(ShardId(0)) && self.announced == Some(correlation) =>
+            {
+                self.take_readers(&body)
+            }
             Notice::Reply { place, correlation, body } => self.subscribed(place, correlation, &body, now),
             Notice::Push { handle, push } => self.pushed(handle, push, now),
             Notice::PushEnd { handle, error } => {
@@ -256,6 +321,7 @@ impl SubscriberEngine {
     }
 
     fn lost(&mut self, lost: Place, now: Moment) {
+        self.announced.take_if(|_| lost == Place::asked(ShardId(0)));
         self.asked.retain(|(asked, _), _| *asked != lost);
         for part in &mut self.parts {
             if let Phase::Live { place, handle } = part.phase
@@ -371,6 +437,7 @@ impl SubscriberEngine {
         if let Some(id) = self.offset_calls.remove(&call) {
             return self.take_offset(id, call, result, now);
         }
+        self.take_beat(call, &result, now);
         self.take_committed(call, result, now);
     }
 }
@@ -384,6 +451,7 @@ impl Engine for SubscriberEngine {
         while let Some(notice) = self.session.next_notice(now) {
             self.take_notice(notice, now);
         }
+        self.run_member(now);
         self.expand_topics(now);
         while let Some(id) = self.agenda.take_due(now) {
             self.run_part(id, now);
@@ -394,6 +462,7 @@ impl Engine for SubscriberEngine {
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
         let own = earlier(self.agenda.first(), self.commits.deadline());
+        let own = earlier(own, self.member.as_ref().and_then(member::Member::deadline));
         earlier(own, self.session.deadline(now))
     }
 }

@@ -7,4 +7,4 @@ mod part;
 mod settings;
 
 pub use engine::{Read, SubscriberEngine};
-pub use settings::{OutOfRange, Start, SubscriberSettings};
+pub use settings::{GroupSettings, OutOfRange, Start, SubscriberSettings};

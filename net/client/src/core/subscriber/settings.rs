@@ -85,3 +85,21 @@ impl From<Start> for Target {
         }
     }
 }
+
+/// How a member of a group behaves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupSettings {
+    /// Where a partition begins of which the group has no position.
+    pub start: Start,
+    /// What to do when the wanted offset is not there.
+    pub out_of_range: OutOfRange,
+    /// Whether a record counts as done when the next one is asked for; that is kept about each second, and before a partition goes to
+    /// another member. Else only `commit` keeps positions, and such a partition waits ten seconds for it.
+    pub auto_commit: bool,
+}
+
+impl Default for GroupSettings {
+    fn default() -> GroupSettings {
+        GroupSettings { start: Start::Earliest, out_of_range: OutOfRange::Earliest, auto_commit: true }
+    }
+}

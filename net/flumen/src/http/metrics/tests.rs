@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const GOLDEN: &str = include_str!("golden.txt");
-const DOCUMENT: &str = include_str!("../../../METRICS.md");
+const DOCUMENT: &str = include_str!("../../../../../docs/metrics.md");
+const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../../systemd/grafana-dashboard.json");
 
 fn shard(number: u16) -> ShardReport {
@@ -97,9 +98,10 @@ fn every_metric_is_documented_and_nothing_else_is() {
 }
 
 #[test]
-fn the_dashboard_asks_only_for_metrics_that_there_are() {
+fn dashboard_and_alerts_ask_only_for_metrics_that_there_are() {
     let is_part = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    let asked = DASHBOARD.split(|char| !is_part(char)).filter(is_metric);
+    let asked =
+        [DASHBOARD, ALERTS].into_iter().flat_map(|text| text.split(|char| !is_part(char))).filter(is_metric);
     let shown: BTreeSet<&str> = GOLDEN
         .lines()
         .filter(|line| !line.starts_with('#'))

@@ -1,7 +1,6 @@
 //! `flumen queue take`: a worker on the command line. A record is done when it was printed, or when the command that it was given
 //! to has ended well.
 
-use crate::cli::records::RecordFormat;
 use crate::cli::topic::TakeArgs;
 use crate::exit::Exit;
 use crate::print::{self, Form};
@@ -30,8 +29,8 @@ pub(crate) fn run(args: &TakeArgs, servers: &Servers, form: Form) -> Result<Exit
             format!("{0} is no queue: read it with `flumen consume {0}`, or set queue=true", args.name);
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let json = args.format == RecordFormat::Json || form == Form::Json;
-    let format = if json { Format::Json } else { Format::Value };
+
+    let format = if form == Form::Json { &Format::Json } else { &args.format };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("the client cannot start: {error}")))?;
@@ -39,7 +38,7 @@ pub(crate) fn run(args: &TakeArgs, servers: &Servers, form: Form) -> Result<Exit
     runtime.block_on(work(args, &client, format, &stop))
 }
 
-async fn work(args: &TakeArgs, client: &Client, format: Format, stop: &AtomicBool) -> Result<Exit> {
+async fn work(args: &TakeArgs, client: &Client, format: &Format, stop: &AtomicBool) -> Result<Exit> {
     // A command may take long, and what it has not begun others can do.
     let records_max = match (args.count, &args.exec) {
         (_, Some(_)) => 1,
@@ -54,11 +53,11 @@ async fn work(args: &TakeArgs, client: &Client, format: Format, stop: &AtomicBoo
     worked.map(|()| Exit::Ok)
 }
 
-async fn take_all(args: &TakeArgs, worker: &mut Worker, format: Format, stop: &AtomicBool) -> Result<()> {
+async fn take_all(args: &TakeArgs, worker: &mut Worker, format: &Format, stop: &AtomicBool) -> Result<()> {
     let (mut done, mut since) = (0, Instant::now());
     while !stop.load(Ordering::Relaxed) && args.count.is_none_or(|count| done < count) {
         let Ok(job) = timeout(WAIT, worker.next()).await else {
-            if args.idle.is_some_and(|idle| since.elapsed().as_secs() >= idle) {
+            if args.idle_ms.is_some_and(|idle| since.elapsed().as_millis() >= idle.into()) {
                 break;
             }
             continue;
@@ -88,7 +87,7 @@ async fn take_all(args: &TakeArgs, worker: &mut Worker, format: Format, stop: &A
 }
 
 /// Prints a record. False when nobody reads any more.
-fn print(job: &Job, format: Format) -> Result<bool> {
+fn print(job: &Job, format: &Format) -> Result<bool> {
     let mut out = io::stdout().lock();
     match format.write(job, &mut out).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -101,11 +100,11 @@ fn print(job: &Job, format: Format) -> Result<bool> {
 }
 
 /// Has a command do a record, and says what came of it.
-async fn give(command: &str, job: Job, format: Format, worker: &Worker) -> Result<()> {
+async fn give(command: &str, job: Job, format: &Format, worker: &Worker) -> Result<()> {
     let mut input = Vec::new();
     match format {
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
-        Format::Json => format.write(&job, &mut input).expect("memory takes whatever it is given"),
+        _ => format.write(&job, &mut input).expect("memory takes whatever it is given"),
     }
     let place = format!("{}/{} {}", job.topic, job.partition, job.offset);
     let run = command.to_owned();

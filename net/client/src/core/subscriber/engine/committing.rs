@@ -34,6 +34,8 @@ pub(super) struct Commits {
     waiting: VecDeque<Waiting>,
     sent: Option<Sent>,
     ended: VecDeque<(CallId, Result<()>)>,
+    /// The last one that a member began by itself: nobody looks at its end.
+    unasked: Option<CallId>,
 }
 
 impl Commits {
@@ -67,7 +69,15 @@ impl Commits {
         self.waiting.iter().fold(None, |first, waiting| earlier(first, Some(waiting.deadline)))
     }
 
-    fn is_idle(&self) -> bool {
+    /// A part is another member's now.
+    pub(super) fn forget(&mut self, part: PartId) {
+        let waiting = self.waiting.iter_mut().map(|waiting| &mut waiting.positions);
+        waiting
+            .chain(self.sent.iter_mut().map(|sent| &mut sent.moved))
+            .for_each(|all| all.retain(|(id, _)| *id != part));
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.sent.is_none()
     }
 
@@ -107,6 +117,11 @@ impl SubscriberEngine {
         Ok(Some(id))
     }
 
+    pub(super) fn commit_unasked(&mut self, now: Moment) {
+        self.commits.ended.retain(|(id, _)| Some(*id) != self.commits.unasked);
+        self.commits.unasked = self.commit(now).ok().flatten();
+    }
+
     /// A commit that has ended.
     pub fn next_committed(&mut self) -> Option<(CallId, Result<()>)> {
         self.commits.next_ended()
@@ -136,8 +151,24 @@ impl SubscriberEngine {
             return self.commits.ended.push_back((id, Ok(())));
         }
         let subscription = self.settings.name.clone().expect("only a named subscriber commits");
-        let request = CommitPositionsRequest { subscription, positions };
-        let call = self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Again, now);
+        let route = Route::Shard(ShardId(0));
+        let call = match &self.member {
+            None => self.session.call(
+                CommitPositionsRequest { subscription, positions },
+                route,
+                OnLoss::Again,
+                now,
+            ),
+            Some(member) => {
+                let request = CommitAsMemberRequest {
+                    subscription,
+                    member: member.id.clone(),
+                    epoch: member.epoch,
+                    positions,
+                };
+                self.session.call(request, route, OnLoss::Again, now)
+            }
+        };
         self.commits.sent = Some(Sent { id, call, moved });
     }
 
@@ -147,6 +178,9 @@ impl SubscriberEngine {
             return;
         };
         let result = result.and_then(|body| decode_reply::<CommitPositionsRequest>(&body)).map(drop);
+        if let Err(error) = &result {
+            tracing::warn!(subscription = self.settings.name, %error, "positions are not kept");
+        }
         for (part, offset) in moved {
             // What the node keeps after a failure is not known.
             self.parts[part].committed = result.is_ok().then_some(offset);

@@ -49,6 +49,11 @@ impl SubscriberEngine {
         let part = &mut self.parts[id];
         let missing = match self.session.routes().topic(&part.topic) {
             Lookup::Asked => return,
+            // The coordinator knows of a new topic, or of new partitions, before these routes do.
+            found if self.member.as_ref().is_some_and(|member| !member.is_routed(&found, part.number)) => {
+                self.session.routes().distrust();
+                return self.try_later(id, now);
+            }
             Lookup::Absent => no_topic(&part.topic),
             Lookup::Known(topic) => match topic.group(part.number) {
                 Some(group) => {

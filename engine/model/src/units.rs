@@ -1,0 +1,109 @@
+//! Sizes and spans of time as people write them: `64MiB`, `10GB`, `1.5 GiB`, `7d`, `1h30m`.
+
+/// The units in which sizes are printed.
+pub const SIZES: [(&str, u64); 5] =
+    [("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
+/// Those of spans.
+pub const DURATIONS_MS: [(&str, u64); 6] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000), ("w", 604_800_000)];
+
+fn is_numeric(one: char) -> bool {
+    one.is_ascii_digit() || one == '_' || one == '.'
+}
+
+/// The first number, its unit, and the rest.
+fn term(text: &str) -> (&str, &str, &str) {
+    let (number, rest) = text.split_at(text.find(|one| !is_numeric(one)).unwrap_or(text.len()));
+    let (unit, rest) = rest.split_at(rest.find(is_numeric).unwrap_or(rest.len()));
+    (number, unit.trim(), rest)
+}
+
+/// Three digits behind a point are refused: to many, 1.000 is a thousand.
+fn times(number: &str, factor: u64) -> Option<u64> {
+    let number = number.replace('_', "");
+    let (whole, part) = number.split_once('.').unwrap_or((&number, ""));
+    let digits: u64 = format!("{whole}{part}")
+        .parse()
+        .ok()
+        .filter(|_| part.is_empty() || (part.len() < 3 && factor > 1))?;
+    (u128::from(digits) * u128::from(factor) / 10_u128.pow(part.len() as u32)).try_into().ok()
+}
+
+/// The bytes of a text. `GB` is a power of ten; `GiB`, `Gi` and `G` are powers of two. A bare number is bytes.
+pub fn bytes(text: &str) -> Option<u64> {
+    let (number, unit, "") = term(text.trim()) else { return None };
+    let unit = unit.to_ascii_lowercase();
+    let power = |letter: &u8| b"kmgt".iter().position(|one| one == letter).map(|at| at as u32 + 1);
+    times(
+        number,
+        match unit.as_bytes() {
+            [] | [b'b'] => 1,
+            [letter, b'b'] => 1000_u64.pow(power(letter)?),
+            [letter] | [letter, b'i'] | [letter, b'i', b'b'] => 1024_u64.pow(power(letter)?),
+            _ => return None,
+        },
+    )
+}
+
+/// The milliseconds of a text. A bare number is milliseconds.
+pub fn millis(text: &str) -> Option<u64> {
+    let (mut rest, mut sum) = (text.trim(), 0_u64);
+    if let (number, "", "") = term(rest) {
+        return times(number, 1);
+    }
+    while !rest.is_empty() {
+        let (number, unit, behind) = term(rest);
+        let is_word =
+            ["sec", "second", "min", "minute", "hour", "day", "week"].contains(&unit.trim_end_matches('s'));
+        let unit = if is_word { &unit[..1] } else { unit };
+        let (_, factor) = DURATIONS_MS.iter().find(|(name, _)| *name == unit)?;
+        (sum, rest) = (sum.checked_add(times(number, *factor)?)?, behind);
+    }
+    Some(sum)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn sizes_and_spans_are_read_as_people_write_them() {
+        for (text, wanted) in [
+            ("10GB", 10_000_000_000),
+            ("10 gb", 10_000_000_000),
+            ("1.5KiB", 1536),
+            ("2Mi", 2 << 20),
+            ("1G", 1 << 30),
+            ("1_000", 1000),
+        ] {
+            assert_eq!(bytes(text), Some(wanted), "{text}");
+        }
+        for (text, wanted) in [
+            ("1h30m", 5_400_000),
+            ("1.5h", 5_400_000),
+            ("7 days", 604_800_000),
+            ("2min 1s", 121_000),
+            ("5", 5),
+        ] {
+            assert_eq!(millis(text), Some(wanted), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_may_mean_two_things_is_refused() {
+        for text in ["", "1.5", "1.000MB", "1,5GB", "-1", "GB", "1GB2", "99999999TiB"] {
+            assert_eq!(bytes(text), None, "{text}");
+        }
+        for text in ["", "1M", "1 month", "1h30", "1 000", "h", "1.2.3s"] {
+            assert_eq!(millis(text), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn only_a_number_is_ever_taken(text in "[0-9._ a-zµ]{0,30}") {
+            prop_assert!(bytes(&text).or(millis(&text)).is_none() || text.contains(char::is_numeric));
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! One shard of a backup: a log without drivers, which takes images and records of groups elsewhere. Each group has one replica
+//! here, that has never voted. Wherever this is cut off, a node can start from it.
+
+use crate::Records;
+use crate::metadata::{MetadataView, state_replica};
+use bytes::Bytes;
+use flumen_io::Host;
+use flumen_io::local::{Either, Notify, select2};
+use flumen_log::recovery::{self, Replay};
+use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec};
+use flumen_model::limits::{FILL_PIECE_BYTES, FILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Pieces, Result, ShardId, TopicId};
+use flumen_replication::{Conf, Entry, Index, Point, ReplicaId, Term};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Where a backup comes from.
+pub trait Original {
+    /// The state of a group, as [`crate::Shard::image`] gives it.
+    fn image(&mut self, group: GroupId) -> impl Future<Output = Result<Bytes>>;
+    /// Some records, as [`crate::Shard::records`] gives them.
+    fn records(&mut self, group: GroupId, range: (Offset, Offset)) -> impl Future<Output = Result<Records>>;
+    /// So many records are to be copied.
+    fn expect(&mut self, records: u64);
+}
+
+/// The state machines, which nobody reads here.
+#[derive(Default)]
+struct Machines(RefCell<BTreeMap<GroupId, Bytes>>);
+
+fn was_started() -> Error {
+    Error::new(Code::InvalidRequest, "a node has run on this backup since: back up into an empty directory")
+}
+
+impl Replay for Machines {
+    fn restore(&mut self, group: GroupId, state: &GroupState) -> Result<()> {
+        self.0.get_mut().insert(group, state.machine.clone());
+        Ok(())
+    }
+
+    fn apply(&mut self, _: GroupId, _: &Entry) -> Result<Option<Offset>> {
+        Err(was_started())
+    }
+
+    fn log_start(&self, _: GroupId, _: &Entry) -> Option<Offset> {
+        None
+    }
+}
+
+impl LogEvents for Machines {
+    fn durable(&self, _: &[(GroupId, u64)]) {}
+
+    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
+        Some(self.0.borrow().get(&group).cloned().unwrap_or_default())
+    }
+
+    fn large_machine(&self, group: GroupId) -> Option<Pieces> {
+        let whole = self
+            .machine_snapshot(group)
+            .filter(|whole| group.is_state() && whole.len() > FILL_PIECE_BYTES)?;
+        let pieces: Vec<_> = whole.chunks(FILL_PIECE_BYTES).map(|piece| whole.slice_ref(piece)).collect();
+        Some(Pieces { bytes: whole.len(), pieces: Box::new(pieces.into_iter()) })
+    }
+
+    fn checkpointed(&self, _: GroupId, _: Point) {}
+
+    fn roll_limits(&self, _: GroupId) -> RollLimits {
+        RollLimits { segment_bytes: FILL_SEGMENT_BYTES, segment_ms: u64::MAX }
+    }
+}
+
+/// See the head of this file.
+pub struct BackupShard<H: Host> {
+    host: H,
+    id: ShardId,
+    log: Rc<ShardLog<H>>,
+    machines: Rc<Machines>,
+}
+
+impl<H: Host> BackupShard<H> {
+    /// Opens it. Nothing is written but within [`BackupShard::write`].
+    ///
+    /// # Errors
+    /// It cannot be read, or a node has run on it.
+    pub async fn open(host: &H, spec: ShardLogSpec) -> Result<BackupShard<H>> {
+        let (id, mut machines) = (spec.shard, Machines::default());
+        let log = recovery::recover(host, spec, &mut machines).await?.log;
+        if log.groups().iter().any(|group| group.state().hard_state.vote != ReplicaId::NONE) {
+            return Err(was_started());
+        }
+        Ok(BackupShard { host: host.clone(), id, log, machines: Rc::new(machines) })
+    }
+
+    /// Has the journal at work beside `work`, and closes it.
+    ///
+    /// # Errors
+    /// That of either.
+    pub async fn write(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+        let (outcome, never) = (RefCell::new(Ok(())), Notify::new());
+        let worked = async {
+            let (Either::Left(worked) | Either::Right(worked)) =
+                select2(work, self.log.clone().run_checkpointer(self.machines.clone())).await;
+            *outcome.borrow_mut() = worked;
+            self.log.close();
+            never.notified().await;
+        };
+        match select2(self.log.run_writer(self.machines.clone()), worked).await {
+            Either::Left(Err(error)) => Err(error),
+            _ => outcome.replace(Ok(())),
+        }
+    }
+
+    /// Its log.
+    pub fn log(&self) -> &ShardLog<H> {
+        &self.log
+    }
+
+    /// Takes over the whole state of a state group, durably.
+    ///
+    /// # Errors
+    /// What the disk says.
+    pub async fn keep_state(&self, group: GroupId, image: &GroupState) -> Result<()> {
+        for id in [GroupId::METADATA, GroupId::POSITIONS] {
+            self.make(
+                id,
+                (TopicId::INTERNAL, PartitionNumber(id.0 as u32)),
+                state_replica(NodeId::FIRST, None),
+            )
+            .await;
+        }
+        self.finish(&self.log.group(group).expect("it was just made"), image).await
+    }
+
+    /// Makes the partitions that a view places here, and deletes those that it does not have.
+    ///
+    /// # Errors
+    /// What the disk says.
+    pub async fn follow(&self, view: &MetadataView) -> Result<()> {
+        let groups = self.log.groups().into_iter().map(|log| log.group());
+        groups
+            .filter(|group| !group.is_state() && view.partition(*group).is_none())
+            .for_each(|group| self.log.remove_group(group));
+        for topic in
+            self.log.stored_topics().await?.into_iter().filter(|topic| view.topic_by_id(*topic).is_none())
+        {
+            self.log.delete_topic(topic).await?;
+        }
+        // In the order of their ids: a start takes one that is missing among older ones for lost.
+        let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
+        here.sort_unstable_by_key(|(_, placed, _)| placed.group);
+        for (topic, placed, _) in here {
+            self.make(placed.group, (topic.id, placed.number), placed.born.lowest).await;
+        }
+        Ok(())
+    }
+
+    /// Brings a partition up to its image, durably.
+    ///
+    /// # Errors
+    /// The original's, the disk's, or that their histories differ.
+    pub async fn copy(
+        &self,
+        group: GroupId,
+        mut image: GroupState,
+        original: &mut impl Original,
+    ) -> Result<()> {
+        let log = self.log.group(group).expect("the metadata were followed");
+        check_history(&log.state(), &image)?;
+        self.log.follow_image(&log, &image, log.high_watermark());
+        let mut unkept_bytes = 0;
+        while log.high_watermark() < image.next_offset {
+            let from = log.high_watermark();
+            match original.records(group, (from, image.next_offset)).await {
+                Ok(Records { runs, end }) => {
+                    self.log.copy(&log, &image, (&runs, end), &*self.machines).await?;
+                    unkept_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
+                }
+                // Retention may have been faster.
+                Err(error) if error.code == Code::OffsetOutOfRange => {
+                    let start = GroupState::decode(original.image(group).await?, group)?.log_start;
+                    image.log_start =
+                        Some(start.min(image.next_offset)).filter(|start| *start > from).ok_or(error)?;
+                    self.log.follow_image(&log, &image, from);
+                }
+                Err(error) => return Err(error),
+            }
+            if unkept_bytes >= FILL_SEGMENT_BYTES {
+                unkept_bytes = 0;
+                self.checkpoint(&log).await?;
+            }
+        }
+        self.finish(&log, &image).await?;
+        log.segments().expect("a partition has segments").trim(&self.host, log.log_start()).await
+    }
+
+    async fn make(&self, group: GroupId, (topic, number): (TopicId, PartitionNumber), replica: ReplicaId) {
+        if self.log.group(group).is_none() {
+            self.wait_room().await;
+            let birth = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
+            self.log.create_group(group, topic, number, replica, birth);
+        }
+    }
+
+    /// The machine comes last: it speaks of all records of its image.
+    async fn finish(&self, log: &Rc<GroupLog<H>>, image: &GroupState) -> Result<()> {
+        self.log.follow_image(log, image, image.next_offset);
+        self.machines.0.borrow_mut().insert(log.group(), image.machine.clone());
+        self.checkpoint(log).await
+    }
+
+    async fn checkpoint(&self, log: &Rc<GroupLog<H>>) -> Result<()> {
+        self.wait_room().await;
+        self.log.checkpoint(log, &*self.machines).await?;
+        self.log.hurry();
+        self.log.written().await;
+        Ok(())
+    }
+
+    async fn wait_room(&self) {
+        while !self.log.admits(WRITE_GROUP_BYTES_MAX) {
+            self.log.wait_room().await;
+        }
+    }
+}
+
+/// Refuses an original that has lost records since they were copied: here may be the only ones.
+fn check_history(own: &GroupState, image: &GroupState) -> Result<()> {
+    let is_rewritten =
+        image.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
+    let why = match own.damaged {
+        Some(_) => "its copy is damaged",
+        None if is_rewritten || image.next_offset < own.next_offset => {
+            "it has lost records that the backup has"
+        }
+        None => return Ok(()),
+    };
+    Err(Error::new(
+        Code::Corrupt,
+        format!("{why}: keep this backup, and make another one in an empty directory"),
+    ))
+}

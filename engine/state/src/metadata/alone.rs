@@ -1,0 +1,64 @@
+//! The metadata of a backup: the same topics and groups, all on one node that knows no other.
+
+use super::node::{Member, Node};
+use super::topic::{FirstReplicas, Partition, Replica, Topic};
+use super::view::{Birth, Tables};
+use super::{Metadata, ReplicationFactor};
+use flumen_model::{NodeId, ShardId};
+use flumen_replication::ReplicaId;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The original goes on giving ids to producers, who may come to the copy one day: it leaves so many out.
+const PRODUCERS_LEFT_OUT: i64 = 1 << 40;
+
+impl Metadata {
+    /// These metadata for a directory of its own. A group has the same shard and replica each time.
+    pub fn alone(&self, directory: Uuid, shards: u16) -> Metadata {
+        let mut alone = Metadata {
+            applied: self.applied,
+            next_group: self.next_group,
+            next_replica: self.next_group,
+            next_producer: self.next_producer.saturating_add(PRODUCERS_LEFT_OUT),
+            ..Metadata::default()
+        };
+        let mut tables = Tables {
+            version: self.tables.version,
+            birth: self.tables.birth.map(|birth| Birth { cluster: directory, ..birth }),
+            nodes: Arc::new(vec![Node::born(&Member {
+                id: NodeId::FIRST,
+                directory,
+                shards,
+                batch_bytes_max: 0,
+            })]),
+            ..Tables::default()
+        };
+        let place = |&Partition { number, group, leader_epoch_base, .. }: &Partition| {
+            let replica = Replica {
+                id: ReplicaId(group.0),
+                node: NodeId::FIRST,
+                shard: ShardId((group.0 % u64::from(shards)) as u16),
+            };
+            Partition {
+                number,
+                group,
+                leader_epoch_base,
+                born: FirstReplicas { lowest: replica.id, count: 1 },
+                replicas: [replica].into_iter().collect(),
+                is_single: false,
+                moving: None,
+                retired: Vec::new(),
+            }
+        };
+        for (_, topic) in self.tables.topics.iter() {
+            let partitions: Vec<_> = topic.partitions.iter().map(place).collect();
+            partitions.iter().for_each(|partition| alone.loads.add(partition));
+            tables.put(Arc::new(Topic {
+                partitions,
+                replication: ReplicationFactor::Cluster,
+                ..Topic::clone(topic)
+            }));
+        }
+        Metadata { tables: Arc::new(tables), ..alone }
+    }
+}

@@ -1,0 +1,214 @@
+//! A subscriber as a member of a group: the coordinator says which partitions it reads. One that it shall give up stands still until
+//! its position is kept, so the next member goes on exactly there. Only what a member had read when it died comes twice.
+
+use super::{PartId, SubscriberEngine};
+use crate::core::calls::{CallId, OnLoss, Route, is_passing};
+use crate::core::chance::Backoff;
+use crate::core::moment::Moment;
+use crate::core::routes::Lookup;
+use crate::core::subscriber::part::Part;
+use crate::core::subscriber::settings::{GroupSettings, SubscriberSettings};
+use crate::settings::Settings;
+use bytes::Bytes;
+use flumen_model::limits::CONSUMER_SESSION_MS;
+use flumen_model::{Code, PartitionNumber, Result, ShardId, TopicId};
+use flumen_wire::{HeartbeatReply, HeartbeatRequest, decode_reply};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use uuid::Uuid;
+
+const SESSION: Duration = Duration::from_millis(CONSUMER_SESSION_MS as u64);
+/// A partition waits for its commit so long.
+const GIVEN_UP_WITHIN: Duration = Duration::from_secs(10);
+const COMMIT_EVERY: Duration = Duration::from_secs(1);
+/// After a heartbeat that was refused.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const LEAVES: i32 = -1;
+
+type Partition = (TopicId, PartitionNumber);
+
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    pub(super) id: String,
+    pub(super) epoch: i32,
+    pub(super) topics: Vec<String>,
+    owned: BTreeMap<Partition, PartId>,
+    /// Those of them that it shall give up, and until when.
+    revoked: BTreeMap<Partition, Moment>,
+    /// The heartbeat under way, and when it was begun.
+    beat: Option<(CallId, Moment)>,
+    beat_at: Moment,
+    /// From then on the coordinator may have given its partitions to others.
+    sure_until: Moment,
+    /// When it commits by itself, if it does.
+    commit_at: Option<Moment>,
+    /// The caller has a record, and has not asked for the next one.
+    pub(super) has_lent: bool,
+}
+
+impl Member {
+    pub(super) fn is_routed(&self, found: &Lookup<'_>, number: PartitionNumber) -> bool {
+        let Lookup::Known(topic) = found else { return false };
+        topic.group(number).is_some() && self.owned.contains_key(&(topic.id, number))
+    }
+
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        (self.beat.is_none() && self.epoch != LEAVES).then_some(self.beat_at)
+    }
+}
+
+impl SubscriberEngine {
+    /// A member of a group that reads some topics. Nobody else may have its `id`.
+    pub fn member(
+        settings: Settings,
+        (name, id): (&str, Uuid),
+        topics: &[&str],
+        group: &GroupSettings,
+    ) -> Result<SubscriberEngine> {
+        let GroupSettings { start, out_of_range, auto_commit } = *group;
+        let mut engine = SubscriberEngine::new(
+            settings,
+            SubscriberSettings { start, out_of_range, ..Default::default() },
+        )?;
+        // As with Kafka's clients, any name will do.
+        engine.settings.name = Some(name.to_owned());
+        let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
+        engine.member = Some(Member {
+            id: id.to_string(),
+            topics,
+            commit_at: auto_commit.then(Moment::default),
+            ..Member::default()
+        });
+        Ok(engine)
+    }
+
+    /// Leaves the group, if it is in one, and commits nothing. Step afterwards.
+    pub fn leave(&mut self, now: Moment) {
+        let Some(member) = self.member.as_mut().filter(|member| member.epoch != LEAVES) else { return };
+        member.epoch = LEAVES;
+        self.lose_all(now);
+        self.beat(now);
+    }
+
+    /// Whether a member has something to say or to hear: then it needs steps, however many records are here.
+    pub fn is_due(&self, now: Moment) -> bool {
+        self.member.as_ref().is_some_and(|member| {
+            member.beat.is_some() || member.deadline().is_some_and(|at| at <= now) || !self.commits.is_idle()
+        })
+    }
+
+    /// What must be done before another record is handed out.
+    pub(super) fn settle_member(&mut self, now: Moment) {
+        let Some(member) = self.member.as_mut().filter(|member| !member.owned.is_empty()) else { return };
+        if now >= member.sure_until {
+            tracing::warn!(
+                group = self.settings.name,
+                "the coordinator has not heard this member in time: others get its partitions"
+            );
+            (member.epoch, member.beat) = (0, None);
+            return self.lose_all(now);
+        }
+        if !member.has_lent && member.commit_at.is_some_and(|at| at <= now) && self.commits.is_idle() {
+            member.commit_at = Some(now.plus(COMMIT_EVERY));
+            self.commit_unasked(now);
+        }
+    }
+
+    pub(super) fn run_member(&mut self, now: Moment) {
+        self.settle_member(now);
+        let Some(member) = &mut self.member else { return };
+        let is_kept =
+            |part: &Part| part.home.is_none() || part.position.is_none_or(|at| part.committed == Some(at));
+        let over = member.revoked.extract_if(.., |partition, until| {
+            now >= *until || is_kept(&self.parts[member.owned[partition]])
+        });
+        let over: Vec<_> = over.map(|(partition, _)| partition).collect();
+        let parts: Vec<_> = over.iter().filter_map(|partition| member.owned.remove(partition)).collect();
+        let is_due = member.deadline().is_some_and(|at| at <= now || !over.is_empty());
+        parts.into_iter().for_each(|id| self.give_up(id, now));
+        if is_due {
+            self.beat(now);
+        }
+    }
+
+    fn beat(&mut self, now: Moment) {
+        let Some(member) = &mut self.member else { return };
+        let request = HeartbeatRequest {
+            subscription: self.settings.name.clone().unwrap_or_default(),
+            member: member.id.clone(),
+            epoch: member.epoch,
+            client_id: self.session.settings().client_id.clone(),
+            topics: member.topics.clone(),
+            owned: member.owned.keys().copied().collect(),
+        };
+        member.beat = Some((self.session.call(request, Route::Shard(ShardId(0)), OnLoss::Again, now), now));
+    }
+
+    /// Takes the answer to a call if it is the heartbeat's.
+    pub(super) fn take_beat(&mut self, call: CallId, result: &Result<Bytes>, now: Moment) {
+        let Some(member) = &mut self.member else { return };
+        let Some((_, began)) = member.beat.take_if(|(beat, _)| *beat == call) else { return };
+        member.beat_at = now.plus(AGAIN_AFTER);
+        match result.clone().and_then(|body| decode_reply::<HeartbeatRequest>(&body)) {
+            _ if member.epoch == LEAVES => {}
+            Ok(reply) => {
+                (member.epoch, member.sure_until) = (reply.epoch, began.plus(SESSION));
+                member.beat_at = now.plus(Duration::from_millis(reply.again_ms.into()));
+                self.take_assigned(&reply, now);
+            }
+            Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {
+                tracing::warn!(group = self.settings.name, %error, "this member was dropped, and joins again");
+                member.epoch = 0;
+                self.lose_all(now);
+            }
+            Err(error) if is_passing(&error) || self.errors.contains(&error) => {}
+            Err(error) => self.errors.push_back(error),
+        }
+    }
+
+    fn take_assigned(&mut self, reply: &HeartbeatReply, now: Moment) {
+        let Some(mut member) = self.member.take() else { return };
+        let each = reply
+            .assigned
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|number| ((topic.id, *number), &topic.name)));
+        let mut assigned: BTreeMap<_, _> = each.collect();
+        for (partition, id) in &member.owned {
+            if assigned.remove(partition).is_none() && !member.revoked.contains_key(partition) {
+                member.revoked.insert(*partition, now.plus(GIVEN_UP_WITHIN));
+                member.commit_at = member.commit_at.and(Some(now));
+                self.stop(*id, now);
+            }
+        }
+        // A topic may have gone and come again under its name: the old one is given up first.
+        for (partition, name) in assigned.into_iter().filter(|_| member.revoked.is_empty()) {
+            let id = self.part_of(name, partition.1, now);
+            self.parts[id] =
+                Part::new(name.as_str().into(), partition.1, Backoff::new(self.session.settings()));
+            self.agenda.schedule(id, now);
+            member.owned.insert(partition, id);
+            // Others have read there since the positions were asked for.
+            (self.kept, self.kept_call) = (None, None);
+        }
+        self.member = Some(member);
+    }
+
+    fn lose_all(&mut self, now: Moment) {
+        let Some(member) = &mut self.member else { return };
+        member.revoked.clear();
+        std::mem::take(&mut member.owned).into_values().for_each(|id| self.give_up(id, now));
+    }
+
+    fn give_up(&mut self, id: PartId, now: Moment) {
+        self.stop(id, now);
+        self.commits.forget(id);
+        (self.parts[id].home, self.parts[id].position) = (None, None);
+    }
+
+    /// Whether a part is this subscriber's to read.
+    pub(super) fn may_read(&self, id: PartId) -> bool {
+        self.member.as_ref().is_none_or(|member| {
+            member.owned.iter().any(|(partition, own)| *own == id && !member.revoked.contains_key(partition))
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! `flumen backup`: asks a running node for all that it has, at a pace, and has that written as a data directory.
+
+use super::ask::{self, Ask};
+use crate::cli::node::BackupArgs;
+use crate::machine;
+use crate::print::{Form, progress, units};
+use bytes::{Bytes, BytesMut};
+use flumen_client::Servers;
+use flumen_client::blocking::RawConnection;
+use flumen_engine::Records;
+use flumen_engine::backup::Original;
+use flumen_io::Machine;
+use flumen_model::limits::{Limits, PEER_FRAME_BYTES_MAX};
+use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
+use flumen_node::NodeConfig;
+use flumen_node::backup::back_up;
+use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
+use indicatif::ProgressBar;
+use serde::Serialize;
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+/// An election or a restart is waited for so long.
+const PATIENCE: Duration = Duration::from_secs(60);
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+#[derive(Serialize, Default)]
+struct Copied {
+    directory: String,
+    topics: usize,
+    partitions: usize,
+    records: u64,
+    bytes: u64,
+    seconds: f64,
+}
+
+/// The nodes that are copied.
+struct Remote {
+    servers: Servers,
+    hello: HelloReply,
+    connection: Option<RawConnection>,
+    bytes_per_second: u64,
+    /// When the next records may be asked for.
+    due: Instant,
+    bar: ProgressBar,
+    copied: Copied,
+}
+
+impl Remote {
+    /// A whole copy, as one piece.
+    fn fetch(&mut self, group: GroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
+        let began = Instant::now();
+        loop {
+            match self.try_fetch(CopyRequest { group, from, to, position: 0 }) {
+                Err(error)
+                    if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
+                        && began.elapsed() < PATIENCE =>
+                {
+                    std::thread::sleep(AGAIN_AFTER)
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    fn try_fetch(&mut self, request: CopyRequest) -> Result<CopyReply> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => {
+                ask::connect_for(FrameKind::Copy, Ask::connect(&self.servers)?.server(), &ask::settings())?
+            }
+        };
+        if connection.hello().node != self.hello.node {
+            return Err(Error::new(
+                Code::InvalidRequest,
+                "another cluster answers now: name the nodes of one",
+            ));
+        }
+        let mut whole = BytesMut::new();
+        loop {
+            let reply = connection.call(&CopyRequest { position: whole.len() as u64, ..request })?;
+            whole.extend_from_slice(&reply.piece);
+            if whole.len() as u64 >= reply.bytes {
+                self.connection = Some(connection);
+                return Ok(CopyReply { piece: whole.freeze(), ..reply });
+            }
+            if reply.piece.is_empty() || whole.len() > PEER_FRAME_BYTES_MAX {
+                return Err(Error::new(Code::Corrupt, "the node's answer has no end: look at its log"));
+            }
+        }
+    }
+}
+
+// These block, on a core that has nothing else to do.
+impl Original for Remote {
+    async fn image(&mut self, group: GroupId) -> Result<Bytes> {
+        Ok(self.fetch(group, None, Offset(0))?.piece)
+    }
+
+    async fn records(&mut self, group: GroupId, (from, to): (Offset, Offset)) -> Result<Records> {
+        std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
+        let (began, CopyReply { piece, end, .. }) = (Instant::now(), self.fetch(group, Some(from), to)?);
+        self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
+        self.copied.bytes += piece.len() as u64;
+        self.copied.records += end.0.saturating_sub(from.0);
+        self.bar.set_position(self.copied.records);
+        self.bar.set_message(units::bytes(self.copied.bytes));
+        Ok(Records { runs: vec![piece], end })
+    }
+
+    fn expect(&mut self, records: u64) {
+        self.bar.set_length(records);
+    }
+}
+
+/// `flumen backup`
+pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<()> {
+    let (began, hello) = (Instant::now(), Ask::connect(servers)?.hello().clone());
+    let mut remote = Remote {
+        servers: servers.clone(),
+        hello,
+        connection: None,
+        bytes_per_second: args.rate,
+        due: began,
+        bar: progress::share("copying"),
+        copied: Copied::default(),
+    };
+    let journal_bytes = remote.fetch(GroupId::METADATA, None, Offset(0))?.journal_bytes;
+    let config = NodeConfig {
+        data: args.directory.clone(),
+        require_existing: false,
+        native: ([127, 0, 0, 1], 0).into(),
+        kafka: None,
+        cluster: None,
+        shards: remote.hello.shards,
+        limits: Limits { journal_bytes, disk_reserve_bytes: 0, open_segments_max: 8, ..Limits::production() },
+        topic_defaults: Default::default(),
+        version: env!("CARGO_PKG_VERSION"),
+    };
+    let (say, hear) = channel();
+    let main = move |host| async move {
+        let view = back_up(&host, &config, &mut remote).await;
+        remote.bar.finish_and_clear();
+        let _ = say.send(view.map(|view| Copied {
+            topics: view.topics().count(),
+            partitions: view.partition_count(),
+            ..remote.copied
+        }));
+    };
+    machine::of_tool(false)?
+        .run(vec![main])
+        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
+    let copied = hear.recv().map_err(|_| Error::new(Code::Closed, "the backup ended without a word"))??;
+    let copied = Copied {
+        directory: args.directory.display().to_string(),
+        seconds: began.elapsed().as_secs_f64(),
+        ..copied
+    };
+    form.answer(&copied, |it| {
+        format!(
+            "{} has {} now; {} copied, {} in {}\n",
+            it.directory,
+            units::counted(it.topics as u64, "topic"),
+            units::counted(it.records, "record"),
+            units::bytes(it.bytes),
+            units::span(began.elapsed())
+        )
+    });
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! `flumen backup` of running nodes: `check` passes on it, and a node that starts from it has the same.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+mod common;
+
+use common::{Ended, Node, assert_checks, assert_says, node, numbers, start_command, until};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+fn back_up(node: &Node, to: &Path) -> u64 {
+    let copied = node.json(&["backup", to.to_str().unwrap()]);
+    assert_checks(to, "of a backup");
+    copied["records"].as_u64().unwrap()
+}
+
+/// All records, with places and times.
+fn all(node: &Node) -> BTreeSet<String> {
+    node.ok(&["consume", "t*", "-o", "start", "-e", "-f", "%t %p %o %T %k %v"])
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+fn wide(from: u32, to: u32) -> String {
+    (from..=to).map(|number| format!("{number:01000}\n")).collect()
+}
+
+#[test]
+fn a_second_backup_copies_what_is_new_and_a_node_goes_on_from_it() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    for topic in ["t", "t-anew", "t-cut"] {
+        node.ok(&["topic", "create", topic, "-p", "3"]);
+        node.produce(&[topic, "-p", "1"], &wide(1, 1500));
+    }
+    node.ok(&["topic", "trim", "t", "--partition", "1", "--before", "7"]);
+    assert_eq!(back_up(&node, &copy), 4493);
+    node.ok(&["topic", "delete", "t-anew"]);
+    node.ok(&["topic", "create", "t-anew"]);
+    node.produce(&["t-anew"], &"x".repeat(900_000));
+    node.produce(&["t-cut", "-p", "1"], &numbers(1, 10));
+    node.ok(&["topic", "trim", "t-cut", "--partition", "1", "--before", "1510"]);
+    node.produce(&["t", "-p", "1", "-z", "zstd"], &numbers(1, 9));
+    assert_eq!(back_up(&node, &copy), 10);
+    node.ok(&["consume", "t", "-g", "g", "-o", "start", "-n", "1500"]);
+    assert_eq!(back_up(&node, &copy), 0, "positions move without records");
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    node.produce(&["jobs"], &numbers(1, 5));
+    node.ok(&["queue", "take", "jobs", "-n", "2"]);
+    back_up(&node, &copy);
+
+    let restored = Node::start(&copy);
+    assert!(all(&restored) == all(&node));
+    assert_ne!(restored.json(&["status"])["node"], node.json(&["status"])["node"]);
+    assert_eq!(restored.ok(&["consume", "t", "-g", "g", "-e"]), "8\n9\n");
+    assert_eq!(common::sorted(&restored.ok(&["queue", "take", "jobs", "-n", "3"])), [3, 4, 5]);
+    restored.ok(&["topic", "create", "t-later"]);
+    ["t", "t-cut"].iter().for_each(|topic| restored.produce(&[topic, "-p", "1"], &wide(1, 2000)));
+    let later = all(&restored);
+    restored.kill();
+    assert_says(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on this backup");
+    assert_checks(&copy, "after a life of its own");
+    assert!(later.len() == 5503 && all(&Node::start(&copy)) == later);
+}
+
+#[test]
+fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that_was_acked() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    node.ok(&["topic", "create", "t", "-p", "2"]);
+    node.ok(&["topic", "create", "short"]);
+    node.produce(&["t"], &wide(1, 100));
+    back_up(&node, &copy);
+    ["t", "short"].iter().for_each(|topic| node.produce(&[topic], &wide(1, 4000)));
+    let slowly = ["backup", copy.to_str().unwrap(), "--rate", "2MB"];
+    for ms in [100, 400, 900] {
+        let killed = Ended(node.command(&slowly).spawn().unwrap());
+        std::thread::sleep(std::time::Duration::from_millis(ms));
+        drop(killed);
+        assert_checks(&copy, "of a backup that was cut off");
+    }
+    let (acked, is_over) = (all(&node), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                node.produce(&["t"], &numbers(1, 50));
+                node.ok(&["subscription", "reset", "s", "--to", "end", "--topic", "t"]);
+                node.ok(&[
+                    "topic",
+                    "trim",
+                    "short",
+                    "--partition",
+                    "0",
+                    "--before",
+                    &(150 * round).min(3990).to_string(),
+                ]);
+            }
+        });
+        until("there are positions", || !node.ok(&["group", "list"]).is_empty());
+        let ran = node.run(&slowly);
+        is_over.store(true, Ordering::Relaxed);
+        assert_says(&ran, 0, "2 topics");
+    });
+    assert_checks(&copy, "of a backup under load");
+    let restored = Node::start(&copy);
+    assert!(acked.is_subset(&all(&restored)) && all(&restored).is_subset(&all(&node)));
+    assert!(restored.ok(&["consume", "short", "-o", "start", "-e"]).ends_with(&wide(3991, 4000)));
+    let positions = &restored.json(&["group", "describe", "s"])["positions"];
+    assert!(
+        positions
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|one| one["offset"].as_u64() <= one["high_watermark"].as_u64())
+    );
+}
+
+#[test]
+fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
+    let directory = tempfile::tempdir().unwrap();
+    let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let start = |name: &str, more: &[&str]| {
+        let data = directory.path().join(name);
+        let mut command = start_command(&data, "127.0.0.1:0");
+        command.args(more);
+        Node::try_run(command, &data).unwrap()
+    };
+    let (peer, copy) = (free(), directory.path().join("copy"));
+    let (first, second) = (start("1", &["--peer", &peer]), start("2", &["--peer", &free(), "--join", &peer]));
+    first.ok(&["topic", "create", "t"]);
+    first.produce(&["t"], &wide(1, 1000));
+    back_up(&second, &copy);
+    first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
+    first.produce(&["t"], &wide(1, 1000));
+    assert_eq!(back_up(&first, &copy), 1000);
+    let (wanted, (_elsewhere, stranger)) = (all(&first), node());
+    drop((first, second));
+    for taken in [&copy, &directory.path().join("1")] {
+        assert_says(&stranger.run(&["backup", taken.to_str().unwrap()]), 64, "name an empty directory");
+    }
+    let restored = Node::start(&copy);
+    assert!(all(&restored) == wanted);
+    restored.terminate();
+    // It becomes a cluster as any node does that is alone.
+    let (first, second) =
+        (start("copy", &["--peer", &peer]), start("3", &["--peer", &free(), "--join", &peer]));
+    first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
+    assert!(all(&second) == wanted);
+}

@@ -1,0 +1,158 @@
+//! What hands type that know other tools, and what files hold that other programs have saved.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+mod common;
+
+use common::{FLUMEN, Node, assert_says, feed, flumen, node, numbers, said};
+use flumen_client::blocking::Client;
+use flumen_client::model::UnixMillis;
+use flumen_client::{NewRecord, ProducerSettings, Settings};
+use std::process::Command;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[test]
+fn a_file_from_windows_loses_its_marks_once_aloud_and_utf_16_is_named() {
+    let (_directory, node) = node();
+    node.ok(&words("topics create t"));
+    let written = node
+        .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
+    assert_says(&written, 0, "line 1 loses a byte order mark");
+    assert_eq!(said(&written).matches("loses").count(), 1);
+    for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0"] {
+        assert_says(&node.feed(&words("produce t"), wide), 64, "UTF-16");
+    }
+    assert_eq!(
+        node.ok(&words(r"consume t --from-beginning -e -f %t%p%o\t%k|%v|%h%%\n")),
+        "t00\tk|v|a=b%\nt01\tl||a=b%\nt02\tnone|x\ry|a=b%\n"
+    );
+    assert!(node.json(&words("consume t -o 1 -n 1"))["value"].is_null());
+}
+
+#[test]
+fn a_line_that_is_too_large_is_named_and_ends_everything_or_is_skipped() {
+    let (_directory, node) = node();
+    for (topic, limit, bytes) in [("a", "1048588", 3 << 20), ("b", "1048588", 1_048_570), ("c", "2KB", 2000)]
+    {
+        node.ok(&["topic", "create", topic, "-c", &format!("max.message.bytes={limit}")]);
+        let text = format!("{}{}\n1000\n", numbers(1, 999), "x".repeat(bytes));
+        let file = node.data.with_file_name("lines");
+        std::fs::write(&file, text).unwrap();
+        let produce = ["produce", topic, "--file", file.to_str().unwrap(), "--skip-too-large"];
+        assert_says(&node.run(&produce[..4]), 64, "line 1000");
+        assert_says(&node.run(&produce), 0, "1 skipped");
+        assert_eq!(node.ok(&["consume", topic, "-o", "earliest", "-e"]), numbers(1, 999) + &numbers(1, 1000));
+    }
+}
+
+#[test]
+fn times_and_last_records_are_found_over_topics_whose_other_partitions_are_empty() {
+    let (_directory, node) = node();
+    let mut producer = Client::new(&node.addr.to_string(), Settings::default())
+        .producer(ProducerSettings::default())
+        .unwrap();
+    ["log-a", "log-b"]
+        .iter()
+        .for_each(|topic| drop(node.ok(&["topic", "create", topic, "-p", "3", "-c", "retention.ms=-1"])));
+    // One each hour of the first of January 2025, UTC.
+    for hour in 0..12 {
+        let record = NewRecord::to(["log-a", "log-b"][hour % 2]).key("k").value(hour.to_string());
+        producer
+            .send_record(&NewRecord {
+                timestamp: Some(UnixMillis((1_735_689_600 + 3600 * hour as i64) * 1000)),
+                ..record
+            })
+            .unwrap();
+    }
+    assert_eq!(node.ok(&words("consume log-* --last 3")), numbers(9, 11));
+    assert_eq!(node.ok(&words("consume log-a log-b --last 99")), numbers(0, 11));
+    assert_eq!(
+        common::sorted(&node.ok(&words("consume -r log-[ab] --last 2 --per-partition"))),
+        [8, 9, 10, 11]
+    );
+    assert_eq!(node.ok(&words("consume log-a --from @1735725600 --until @yesterday")), "10\n");
+    assert_eq!(node.ok(&words("consume log-a --until 2024-06-01")), "");
+    let local = node
+        .command(&["consume", "log-a", "--until", "2025-01-01 06:00"])
+        .env("TZ", "EET-2")
+        .output()
+        .unwrap();
+    assert_eq!(local.stdout, b"0\n2\n", "{}", said(&local));
+}
+
+#[test]
+fn many_topics_go_only_by_a_yes_and_a_dry_run_moves_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start_with(directory.path(), 2, &["default_partitions=3", "journal_bytes=70MB"]);
+    for topic in ["t.1", "t.2", "tx"] {
+        assert_eq!(node.json(&["topic", "create", topic])["partitions"], 3);
+    }
+    assert_says(&node.feed(&words("topic delete t.*"), b"yes\n"), 64, "t.2");
+    let on_terminal = |answer: &[u8]| {
+        let mut script = Command::new("script");
+        script.args(["-qec", &format!("{FLUMEN} topic delete 't.*' -b {}", node.addr), "/dev/null"]);
+        feed(script, answer)
+    };
+    assert_says(&on_terminal(b"\n"), 64, "Delete 2 topics");
+    assert_says(&on_terminal(b"y\n"), 0, "deleted t.2");
+    assert_eq!(node.json(&words("topic describe"))["topics"].as_array().unwrap().len(), 1);
+    ["0", "1"].iter().for_each(|partition| node.produce(&["tx", "-p", partition], "a\nb\n"));
+    for (line, lag) in [("--to earliest --topic tx", 4), ("--to latest --dry-run", 4), ("--to end -p 1", 2)] {
+        node.ok(&words(&format!("group reset g {line}")));
+        assert_eq!(node.json(&words("group list"))["details"][0]["lag_records"], lag, "{line}");
+    }
+    assert!(node.ok(&words("group list --long")).contains("MEMBERS"));
+    assert_eq!(node.ok(&words("topic rm * --yes")), "deleted tx\n");
+}
+
+#[test]
+fn a_node_is_found_by_the_environment_and_kafkas_port_is_called_so() {
+    let (_directory, node) = node();
+    let status =
+        |server: &str| Command::new(FLUMEN).arg("status").env("FLUMEN_SERVER", server).output().unwrap();
+    assert_says(&status(&node.addr.port().to_string()), 0, "");
+    assert_says(&status("a b"), 64, "FLUMEN_SERVER");
+    assert!(said(&status(node.kafka())).contains("this is Kafka's port, the native one is 9644"));
+}
+
+#[test]
+fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
+    for (line, code, text) in [
+        ("start --server 9700 --config /none", 64, "--native 127.0.0.1:9700"),
+        ("consume --topic t", 64, "without a flag"),
+        ("topic consume t", 64, "`flumen consume TOPIC`"),
+        ("consume t -o -10", 64, "--last 10"),
+        ("config --log-level inof", 78, "error, warn, info"),
+        ("config --log-level WARNING", 0, "log_level = \"warn\""),
+        ("config --log-level flumen_log=debug", 0, "\"error,flumen_log=debug\""),
+        ("config --data ~other/x", 78, "written out"),
+        ("config --data ~/x", 0, "data = \"/"),
+        ("completion bash", 0, "--skip-too-large"),
+        ("completion zsh", 0, "#compdef"),
+        ("completion fish", 0, "dry-run"),
+    ] {
+        assert_says(&flumen(&words(line)), code, text);
+    }
+}
+
+#[test]
+fn a_configuration_that_an_editor_has_spoiled_is_told_how() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (bytes, code, text) in [
+        (&b"\xff\xfed\0"[..], 78, "UTF-16"),
+        (b"\n# gr\xfcn\n", 78, "line 2 is no UTF-8"),
+        ("\nspin_us\u{a0}= 1".as_bytes(), 78, "line 2 has a no-break space"),
+        ("data = “x”".as_bytes(), 78, "typographic quote"),
+        (
+            "\u{feff}# a\u{a0}b\r\n[topic]\r\nretention.bytes = \"10GB\"\r\nretention.ms = \"7d\"\r\n"
+                .as_bytes(),
+            0,
+            "10000000000",
+        ),
+    ] {
+        std::fs::write(&file, bytes).unwrap();
+        assert_says(&flumen(&["config", "--config", file.path().to_str().unwrap()]), code, text);
+    }
+}

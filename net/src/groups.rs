@@ -1,0 +1,147 @@
+//! Subscriptions and groups: their positions, their members and their readers. The coordinator is the one of Kafka's clients.
+
+use crate::connection::Connection;
+use flumen_cores::{NoteReader, READER_TOLD_EVERY, only};
+use flumen_engine::groups::{
+    CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
+    ListGroups,
+};
+use flumen_engine::positions;
+use flumen_io::local::timeout;
+use flumen_io::{Host, Stream};
+use flumen_model::limits::CONSUMER_SESSION_MS;
+use flumen_model::topic::check_name;
+use flumen_model::{Code, Error, Result};
+use flumen_wire::*;
+use std::rc::Rc;
+
+impl<H: Host> Connection<H> {
+    pub(crate) async fn commit_positions(&self, request: CommitAsMemberRequest) -> Result<()> {
+        let view = self.shard.view();
+        let entry = |position: Position| {
+            let home = view.home(position.group).ok_or_else(|| {
+                let message = format!("there is no group {}: refresh the metadata", position.group);
+                Error::new(Code::UnknownTopic, message)
+            })?;
+            Ok(positions::Entry {
+                topic: home.topic,
+                partition: home.partition,
+                offset: position.offset,
+                leader_epoch: i32::try_from(position.leader_epoch).unwrap_or(i32::MAX),
+                metadata: position.metadata.into(),
+            })
+        };
+        let entries = request.positions.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
+        let commit = CommitOffsets {
+            group: request.subscription,
+            generation: request.epoch,
+            is_native: request.member.is_empty(),
+            member: request.member,
+            instance: None,
+
+            offsets: entries,
+        };
+        self.router.ask_groups(commit).await
+    }
+
+    pub(crate) async fn fetch_positions(
+        &self,
+        request: FetchPositionsRequest,
+    ) -> Result<FetchPositionsReply> {
+        self.shard.control_or_refuse()?;
+        let name = request.subscription;
+        let committed = self.router.ask_groups(FetchOffsets { group: name.clone(), of: None }).await?;
+        if committed.is_empty() {
+            // A group without positions is told from none.
+            let asked = DescribeGroups { groups: vec![name.clone()] };
+            only(self.router.ask_groups(asked).await?).map_err(|error| match error.code {
+                Code::UnknownSubscription => {
+                    let message = format!("there is no subscription {name}: it begins with its first commit");
+                    Error::new(error.code, message)
+                }
+                _ => error,
+            })?;
+        }
+        let view = self.shard.view();
+        let position = |CommittedOffset { topic, partition, position }| {
+            Some(CommittedPosition {
+                group: view.topic_by_id(topic)?.partition(partition)?.group,
+                offset: position.offset,
+                leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),
+                commit_time: position.time,
+                metadata: position.metadata.into(),
+            })
+        };
+        Ok(FetchPositionsReply { positions: committed.into_iter().filter_map(position).collect() })
+    }
+
+    pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {
+        self.shard.control_or_refuse()?;
+        let groups = self.router.ask_groups(ListGroups).await?;
+        Ok(ListSubscriptionsReply { names: groups.into_iter().map(|one| one.group.into()).collect() })
+    }
+
+    pub(crate) async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply> {
+        let beat = ConsumerHeartbeat {
+            group: request.subscription,
+            member: request.member,
+            epoch: request.epoch,
+            instance: None,
+            client_id: request.client_id,
+            client_host: format!("/{}", self.stream.peer_addr().ip()),
+            rebalance_timeout_ms: Some(CONSUMER_SESSION_MS),
+            topics: Some(request.topics),
+            pattern: None,
+            assignor: None,
+            owned: Some(request.owned.into_iter().map(|(topic, number)| (topic, vec![number])).collect()),
+        };
+        let (heard, view) = (self.router.ask_groups(beat).await?, self.shard.view());
+        // A topic that is not known here yet is told next time.
+        let named = |(id, partitions)| {
+            Some(AssignedTopic { name: view.topic_by_id(id)?.name.as_str().to_owned(), id, partitions })
+        };
+        let assigned = heard.assigned.into_iter().flatten().filter_map(named).collect();
+        Ok(HeartbeatReply { epoch: heard.epoch, again_ms: heard.again_ms.unsigned_abs(), assigned })
+    }
+
+    pub(crate) async fn readers(self: &Rc<Self>, request: ReadersRequest) -> Result<ReadersReply> {
+        let note =
+            NoteReader { subscription: request.subscription, reader: self.line, is_there: request.is_reader };
+        if note.is_there {
+            check_name("subscription", &note.subscription)?;
+        }
+        let note = NoteReader { is_there: note.is_there && !self.is_reader.replace(true), ..note };
+        // A controller of an earlier release knows of nobody.
+        let readers = self.router.ask_controller(note.clone()).await.unwrap_or(0) as u32;
+        if note.is_there {
+            drop(self.shard.host().spawn(self.clone().stay_reader(note.clone())));
+        }
+        Ok(ReadersReply { members: self.members(note.subscription).await?, readers })
+    }
+
+    async fn stay_reader(self: Rc<Self>, mut note: NoteReader) {
+        while note.is_there {
+            if !self.is_closed() {
+                let _ = timeout(self.shard.host(), READER_TOLD_EVERY, self.ended.notified()).await;
+            }
+            note.is_there = !self.is_closed();
+            let _ = self.router.ask_controller(note.clone()).await;
+        }
+    }
+
+    async fn members(&self, name: String) -> Result<Vec<(String, String)>> {
+        let groups = vec![name];
+        let told = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
+        if let Ok(group) =
+            only(self.router.ask_groups(DescribeConsumerGroups { groups: groups.clone() }).await?)
+        {
+            return Ok(group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect());
+        }
+        let classic = only(self.router.ask_groups(DescribeGroups { groups }).await?);
+        Ok(classic
+            .iter()
+            .flat_map(|group| &group.members)
+            .map(|one| told(&one.client_id, &one.client_host))
+            .collect())
+    }
+}

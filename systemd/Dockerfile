@@ -1,0 +1,16 @@
+# From the root of the checkout: docker build -f systemd/Dockerfile -t flumen .
+FROM rust:1-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo install --locked --path net/flumen --root /built
+
+FROM debian:bookworm-slim
+COPY --from=build /built/bin/flumen /usr/bin/flumen
+RUN useradd --system --user-group flumen && install -d -o flumen -g flumen /var/lib/flumen
+USER flumen
+VOLUME /var/lib/flumen
+HEALTHCHECK --start-period=5m CMD ["flumen", "status"]
+ENTRYPOINT ["flumen"]
+# On loopback, for --network host. With published ports:
+# start --insecure --native 0.0.0.0:9644 --kafka 0.0.0.0:9092 --set kafka_advertised=HOST
+CMD ["start"]
