@@ -7,7 +7,7 @@ mod hello;
 
 use common::{FLUMEN, Node, assert_says, flumen, said};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -48,7 +48,9 @@ fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
     assert!(read(format!("{}/Cargo.toml", install.split_whitespace().last().unwrap())).contains("[[bin]]"));
     // On free ports, and small.
     let start = format!("exec {} --native 0 --kafka 0 --shards 1 --set journal_bytes=64MiB", start.trim());
-    let node = Node::try_run(shell(&start, directory.path()), directory.path()).unwrap();
+    let mut start = shell(&start, directory.path());
+    start.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let node = Node::try_run(start, directory.path()).unwrap();
     let run = |command: &mut Command| -> Output {
         command.env("FLUMEN_SERVER", node.addr.to_string()).output().unwrap()
     };

@@ -139,7 +139,8 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
 fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_first() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
-    let first = Ended(node.command(&["consume", "t", "--subscription", "s"]).spawn().unwrap());
+    let first =
+        Ended(node.command(&["consume", "t", "--subscription", "s"]).stdout(Stdio::null()).spawn().unwrap());
     until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
     produce(&node, 1, 1);
     assert_says(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another reader");

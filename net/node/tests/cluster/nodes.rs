@@ -165,6 +165,10 @@ impl Nodes {
         self.lives.borrow_mut()[node] = Some(Life { process, seen, handle });
     }
 
+    pub fn config(&self, node: usize) -> NodeConfig {
+        config_of(&self.machines, node)
+    }
+
     /// As `kill -9`.
     pub fn kill(&self, node: usize) {
         self.lives.borrow_mut()[node].take().expect("it runs").process.kill();
