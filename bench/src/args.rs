@@ -88,8 +88,8 @@ pub enum Verb {
         rate: u32,
     },
     /// A durable ack of three nodes, beside a bare leader with two bare followers; the same with one slow follower, and
-    /// with one that is filled, and beside a move to a fourth node; and how
-    /// long the partitions of a leader that is killed take no records.
+    /// with one that is filled, beside a move to a fourth node and beside a backup; and how long the partitions of a leader
+    /// that is killed take no records.
     #[command(after_help = "\
 Examples:
   flumen bench replicated --journal-mib 64

@@ -246,7 +246,10 @@ impl<H: Host> Steward<H> {
         let steps = &self.memory.steps;
         let progress = Progress {
             moving: moving.iter().map(|partition| partition.group).collect(),
-            waiting: steps.len() as u32,
+            waiting: steps
+                .iter()
+                .filter(|step| view.partition(step.group).is_none_or(|(_, one)| one.moving.is_none()))
+                .count() as u32,
             bytes_left: moving
                 .iter()
                 .map(|one| bytes_left(one, found))

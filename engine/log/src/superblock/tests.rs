@@ -132,7 +132,7 @@ fn with_both_copies_damaged_nothing_is_guessed() {
         world.corrupt(Path::new(DIR).join(copy), 0, 1).expect("there");
     }
     let error = loaded(&world).expect_err("nothing to go by");
-    assert!(error.code == Code::Corrupt && error.message.contains("super.A"), "{error}");
+    assert!(error.code == Code::Corrupt && error.message.contains("from a backup"), "{error}");
 }
 
 #[test]

@@ -229,7 +229,7 @@ fn what_is_wrong_is_said_with_what_would_be_right() {
         ("flumen consume t --partition x", "a partition's number"),
         ("flumen topic create t --set retention", "key=value"),
         ("flumen topic trim t --partition 0 --before x", "an offset, from 0"),
-        ("flumen produce t --acks all", "possible values: none, leader, quorum"),
+        ("flumen produce t --acks most", "possible values: none, leader, quorum"),
         ("flumen produce t --compression lzma", "possible values: none, gzip, snappy, lz4, zstd"),
         ("flumen tpoic list", "'topic'"),
         ("flumen tune probe", "--data"),
