@@ -209,6 +209,10 @@ async fn conduct(scene: &Rc<Scene>) {
     scene.heal_links();
     scene.sites.iter().for_each(|site| site.heal());
     reshaped.await;
+    // Machines that have left refuse connections from now on: the judges ask all by turns, and would spend their time on silent ones.
+    for site in scene.sites.iter().filter(|site| !site.is_used()) {
+        site.machine.start(|_| vec![|_| async {}]);
+    }
     verify::all_are_served(scene, &lines).await;
     scene.end();
     verify::all_is_settled(scene, &lines).await;
