@@ -35,6 +35,8 @@ pub struct Facts {
     pub led: Option<BTreeMap<GroupId, Weight>>,
     /// Nodes that have been away for too long.
     pub dead: BTreeSet<NodeId>,
+    /// Nodes whose disks take no more.
+    pub full: BTreeSet<NodeId>,
     /// Whether partitions with one replica get more although nobody has named a number.
     pub grows: bool,
     /// Whether a balance is asked for.
@@ -62,7 +64,7 @@ pub async fn plan(view: &MetadataView, facts: &Facts, pause: &impl AsyncFn()) ->
     layout.mend(pause).await;
     if facts.balances {
         layout.spread_over_racks(pause).await;
-        let cores = view.nodes().iter().filter(|node| is_open(node)).map(|node| Level::Cores(node.id));
+        let cores = view.nodes().iter().filter(|node| facts.is_open(node)).map(|node| Level::Cores(node.id));
         for level in [Level::Replicas, Level::Leaders].into_iter().chain(cores) {
             layout.even(level, pause).await;
         }
@@ -81,9 +83,16 @@ async fn each(parts: usize, pause: &impl AsyncFn(), mut work: impl FnMut(usize))
     }
 }
 
-/// Whether a node takes replicas and leaderships now.
-fn is_open(node: &Node) -> bool {
-    node.state == NodeState::Active && !node.away
+impl Facts {
+    /// Whether a node can take a replica now.
+    fn takes(&self, node: &Node) -> bool {
+        node.counts() && !node.away && !self.full.contains(&node.id)
+    }
+
+    /// Whether it shall have its share of replicas and leaderships too.
+    fn is_open(&self, node: &Node) -> bool {
+        node.state == NodeState::Active && self.takes(node)
+    }
 }
 
 /// How much speaks against leaving something on a node. Whoever is away for a moment keeps what he has.
@@ -108,7 +117,7 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
 /// Who shall vote in the state groups, by number: three from three nodes on, in different racks where there are such; else one.
 pub fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
-        view.nodes().iter().filter(|node| node.votes || (node.stays() && !node.away)).collect();
+        view.nodes().iter().filter(|node| node.votes || (node.counts() && !node.away)).collect();
     let count = if view.size().min(able.len()) >= REPLICAS_MAX { REPLICAS_MAX } else { 1 };
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {

@@ -352,7 +352,7 @@ impl<H: Host> Partition<H> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(no_leader_yet)?;
         if matches!(ack, Some((Acks::Quorum, _))) {
-            check_answering(driver, settings.replicas_min())?;
+            self.check_answering(driver, settings.replicas_min())?;
         }
         let base_offset = self.next_offset.get();
         match stamp {
@@ -455,23 +455,6 @@ impl<H: Host> Partition<H> {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
-}
-
-/// Refuses an append while fewer replicas than its topic wants answer and keep up.
-fn check_answering(driver: &Driver, replicas_min: usize) -> Result<()> {
-    // One is here.
-    if replicas_min <= 1 {
-        return Ok(());
-    }
-    let in_sync = driver.in_sync().count();
-    if in_sync < replicas_min {
-        let message = format!(
-            "the topic wants {replicas_min} replicas for an append and {in_sync} keep up: start the others, look whether their \
-             disks are full, or lower min.insync.replicas"
-        );
-        return Err(Error::new(Code::NotEnoughReplicas, message));
-    }
-    Ok(())
 }
 
 fn no_leader_yet() -> Error {

@@ -238,6 +238,11 @@ pub trait File: Clone + 'static {
     /// Reads up to `len` bytes from a block position; fewer only at the end of the file.
     fn read_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static;
 
+    /// The same behind all other work of the disk, where the host and the disk's scheduler know an idle class.
+    fn read_idly_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static {
+        self.read_at(position, len)
+    }
+
     /// Makes every write durable that *completed* before this call (fdatasync). Not those in flight.
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static;
 

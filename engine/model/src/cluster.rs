@@ -62,7 +62,7 @@ pub struct Loss {
     pub keeper: Option<NodeId>,
     /// Records from here on may have been acked and be gone.
     pub end: Offset,
-    /// Older records that had not come to the keeper yet.
+    /// Older records that none of those who are left has.
     pub records_missing: u64,
 }
 
@@ -100,8 +100,10 @@ pub struct Holding {
     pub last: (u32, u64),
     /// The end of its committed records.
     pub end: Offset,
-    /// Those that it has yet to fetch.
-    pub records_missing: u64,
+    /// Those that it has yet to fetch: the first offset of each range, and the one behind it.
+    pub missing: Vec<(Offset, Offset)>,
+    /// Its disk takes no more records.
+    pub is_full: bool,
     /// Of a leader: the ticket of the aim that its group has reached, and a committed index behind that.
     pub fence: Option<(u64, u64)>,
     /// Each list of voters of which a leader needs most.

@@ -1,8 +1,8 @@
 //! Evens out partitions among bins, first by count and then by load. Each shift lowers the sum of the squares of the counts, or
 //! keeps that and lowers the one of the loads: so it ends.
 
+use super::each;
 use super::layout::{Count, Layout};
-use super::{each, is_open};
 use crate::metadata::{Place, Places};
 use flumen_model::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, ShardId};
@@ -51,7 +51,7 @@ impl Layout<'_> {
                 .view
                 .nodes()
                 .iter()
-                .filter(|node| is_open(node))
+                .filter(|node| self.facts.is_open(node))
                 .map(|node| (node.id, ShardId(0)))
                 .collect(),
         };

@@ -2,8 +2,8 @@
 //! stays where it is until there is a better place.
 
 use super::layout::{Layout, Part};
-use super::{Objection, each, is_open, objection};
-use crate::metadata::{Node, Place, Places};
+use super::{Objection, each, objection};
+use crate::metadata::{Move, Node, Place, Places};
 use flumen_model::limits::REPLICAS_MAX;
 
 impl Layout<'_> {
@@ -21,6 +21,21 @@ impl Layout<'_> {
         objection(self.node(node), &self.facts.dead)
     }
 
+    /// A replica that has to be made, and finds no room, is as good as dead. One that a person or a balance wants there waits.
+    fn objection_in(&self, part: &Part<'_>, place: Place) -> Objection {
+        let Some(Move { before, .. }) = part.partition.moving.as_deref() else {
+            return self.objection(place);
+        };
+        let is_needed = before.len() < part.places.len()
+            || before
+                .iter()
+                .any(|old| self.view.node(old.0).is_some() && self.objection(*old) > Objection::None);
+        match is_needed && !before.contains(&place) && self.facts.full.contains(&place.0) {
+            true => Objection::Dead,
+            false => self.objection(place),
+        }
+    }
+
     fn mended(&self, part: &Part<'_>, most: usize) -> Places {
         let mut places = part.places.clone();
         let stays_alone = part.is_default && !self.facts.grows && places.len() == 1;
@@ -30,7 +45,7 @@ impl Layout<'_> {
             places.truncate(wanted);
         }
         for at in 0..places.len() {
-            let against = self.objection(places[at]);
+            let against = self.objection_in(part, places[at]);
             if against > Objection::None
                 && let Some(better) =
                     self.best_place(part, &places, at).filter(|new| self.objection(*new) < against)
@@ -47,7 +62,7 @@ impl Layout<'_> {
             // All voters on one node, or the loss of either would stop something.
             places.sort_by_key(|(node, _)| !self.node(*node).votes);
         } else if self.objection(places[0]) > Objection::None {
-            let open = (0..places.len()).filter(|at| is_open(self.node(places[*at].0)));
+            let open = (0..places.len()).filter(|at| self.facts.is_open(self.node(places[*at].0)));
             let next = open.min_by_key(|at| self.by_node.of(places[*at].0).leads);
             // One that is dead leads nothing anyway, and gets back what it had.
             if let Some(next) = next.filter(|_| self.objection(places[0]) != Objection::Dead) {
@@ -60,12 +75,12 @@ impl Layout<'_> {
     /// The best other node for the replica at an index.
     fn best_place(&self, part: &Part<'_>, places: &[Place], at: usize) -> Option<Place> {
         let is_free =
-            |node: &&Node| node.stays() && !node.away && places.iter().all(|(taken, _)| *taken != node.id);
+            |node: &&Node| self.facts.takes(node) && places.iter().all(|(taken, _)| *taken != node.id);
         let mut free: Vec<&Node> = self.view.nodes().iter().filter(is_free).collect();
         free.sort_by_cached_key(|node| {
             let (all, own) = (self.by_node.of(node.id), self.by_topic.of((part.topic, node.id)));
             (
-                !is_open(node),
+                !self.facts.is_open(node),
                 self.beside(places, at, node),
                 part.partition.on(node.id).is_none(),
                 all.held,
@@ -93,6 +108,6 @@ impl Layout<'_> {
         let (beside, _, at) = (0..places.len()).map(crowd).max().filter(|(beside, ..)| *beside > 0)?;
         places[at] = self.best_place(part, &places, at)?;
         let node = self.node(places[at].0);
-        (is_open(node) && self.beside(&places, at, node) < beside).then_some(places)
+        (self.facts.is_open(node) && self.beside(&places, at, node) < beside).then_some(places)
     }
 }

@@ -75,9 +75,10 @@ impl Group {
                 .into(),
         );
         self.run(Command::SetAway { node: NodeId(node), away: false });
+        self.put_in_rack(node, "");
     }
 
-    fn put_in_rack(&mut self, node: u32, rack: u32) {
+    fn put_in_rack(&mut self, node: u32, rack: impl ToString) {
         let Member { id, directory, batch_bytes_max, .. } = member(node, 1);
         let addresses = Addresses { peers: address(node), native: address(node), kafka: Vec::new() };
         self.run(Command::Announce(Announcement {
@@ -94,7 +95,7 @@ impl Group {
         let weight =
             |group| (group, Weight { bytes: 1, bytes_per_second: look.map_or(0, |look| load(group, look)) });
         let led = self.machine.view().partitions().map(|one| weight(one.group)).collect();
-        Facts { led: Some(led), dead: BTreeSet::new(), grows: true, balances, per_shard_max: 10_000 }
+        Facts { led: Some(led), grows: true, balances, per_shard_max: 10_000, ..Facts::default() }
     }
 
     fn begin(&mut self, facts: &Facts) -> Vec<Step> {

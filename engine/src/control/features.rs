@@ -31,12 +31,15 @@ impl<H: Host> Control<H> {
         let _ = self.readers.0.set(Box::new(features_of));
     }
 
+    fn features_of(&self, node: NodeId) -> Option<u64> {
+        self.readers.0.get().and_then(|features_of| features_of(node))
+    }
+
     /// Refuses features that some node cannot read, or may not.
     fn check_readers<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
         let (mut older, mut silent) = (Vec::new(), Vec::new());
         for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
-            let known = self.readers.0.get().and_then(|features_of| features_of(node.id));
-            match known.filter(|_| !node.away) {
+            match self.features_of(node.id).filter(|_| !node.away) {
                 Some(known) if features & !known == 0 => {}
                 Some(_) => older.push(node.id),
                 None => silent.push(node.id),
@@ -88,7 +91,11 @@ impl<H: Host> Shard<H> {
         let view = control.metadata.read(Metadata::view)?;
         let features = features & !view.features();
         if features != 0 {
-            control.check_readers(view.nodes().iter(), features)?;
+            // Nothing depends on one that is away with nothing: it may be a disk that is long gone.
+            let matters = |node: &&Node| {
+                !node.away || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
+            };
+            control.check_readers(view.nodes().iter().filter(matters), features)?;
             self.command(&Command::FinalizeFeatures { features }).await?;
         }
         let version = control.metadata.with(|metadata| metadata.view().version());
@@ -108,12 +115,12 @@ impl<H: Host> Shard<H> {
         Feature::finalized(!self.view.borrow().features())
     }
 
-    /// Turns moves on. Nodes that are away are not waited for, since it may be they that shall be replaced: with an older release
-    /// they are told to upgrade when they return.
+    /// Turns moves on. A node that is away is not waited for if it could read them when it was last heard, or when this `replaces`
+    /// a node, since it may be that one. With an older release it is told to upgrade when it returns.
     ///
     /// # Errors
     /// As [`Shard::finalize`].
-    pub async fn take_on_moves(&self) -> Result<()> {
+    pub async fn take_on_moves(&self, replaces: bool) -> Result<()> {
         let (control, features) = (self.control_or_refuse()?, Feature::Moves as u64);
         let view = control.metadata.read(Metadata::view)?;
         if !view.is_cluster() {
@@ -123,7 +130,13 @@ impl<H: Host> Shard<H> {
             ));
         }
         if !view.has_moves() {
-            control.check_readers(view.nodes().iter().filter(|node| !node.away), features)?;
+            let is_passed = |node: &Node| {
+                replaces || control.features_of(node.id).is_some_and(|known| known & features != 0)
+            };
+            control.check_readers(
+                view.nodes().iter().filter(|node| !(node.away && is_passed(node))),
+                features,
+            )?;
             self.command(&Command::FinalizeFeatures { features }).await?;
             if view.nodes().iter().any(|node| node.away) {
                 self.host.sleep(SHUT_OUT_WITHIN).await;

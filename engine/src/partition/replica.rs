@@ -7,16 +7,45 @@ use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_log::GroupLog;
-use flumen_model::limits::Limits;
+use flumen_model::limits::{Limits, MOVING_REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<H: Host> Partition<H> {
-    /// Whether `min.insync.replicas` asks for more disks than a commit does: both of two nodes, or all three.
+    /// Whether `min.insync.replicas` asks for more disks than a commit is sure to mean. Of an even number of voters two may share one.
     pub(super) fn wants_more_than_majority(&self) -> bool {
-        self.settings.borrow().replicas_min() > self.log.state().start.conf.voters.len() / 2 + 1
+        self.settings.borrow().replicas_min() > self.log.state().start.conf.voters.len().div_ceil(2)
+    }
+
+    /// On how many nodes some replicas are: one that moves between two cores is there twice.
+    pub(super) fn nodes_among(&self, ids: impl Iterator<Item = ReplicaId>) -> usize {
+        let mut nodes = SmallVec::<[_; MOVING_REPLICAS_MAX]>::new();
+        for node in ids.map(|id| self.place_of(id).map(|(node, _)| node)) {
+            if node.is_none() || !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        nodes.len()
+    }
+
+    /// Refuses an append while fewer replicas than its topic wants answer and keep up.
+    pub(super) fn check_answering(&self, driver: &Driver, replicas_min: usize) -> Result<()> {
+        // One is here.
+        if replicas_min <= 1 {
+            return Ok(());
+        }
+        let in_sync = self.nodes_among(driver.in_sync());
+        if in_sync < replicas_min {
+            let message = format!(
+                "the topic wants {replicas_min} replicas for an append and {in_sync} keep up: start the others, look whether their \
+                 disks are full, or lower min.insync.replicas"
+            );
+            return Err(Error::new(Code::NotEnoughReplicas, message));
+        }
+        Ok(())
     }
 
     /// Answers those who wait for so many disks, when these have their batches or have fallen out.
@@ -24,12 +53,12 @@ impl<H: Host> Partition<H> {
         self.waiting.release(|index| {
             let (driver, wanted) = (self.driver.borrow(), self.settings.borrow().replicas_min());
             let driver = driver.as_ref()?;
-            if driver.holding(index).count() >= wanted {
+            if self.nodes_among(driver.holding(index)) >= wanted {
                 return Some(Ok(()));
             }
             let message = "the batch is stored on fewer replicas than min.insync.replicas: start the \
                            others, and send it again";
-            (driver.in_sync().count() < wanted).then(|| Err(Error::new(Code::Timeout, message)))
+            (self.nodes_among(driver.in_sync()) < wanted).then(|| Err(Error::new(Code::Timeout, message)))
         });
     }
 }

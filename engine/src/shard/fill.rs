@@ -1,13 +1,14 @@
 //! The records that a replica lacks since its log began anew, or since they were found damaged: fetched in the background from whoever
-//! has them, one piece at a time for the whole shard. Until it has them all it votes, and neither leads nor serves.
+//! has them, piece by piece. Until it has them all it votes, and neither leads nor serves.
 
 use super::Shard;
 use super::install::ANSWER_WITHIN;
-use crate::metadata::Side;
+use crate::metadata::{MetadataView, Move, Side};
 use crate::partition::Partition;
 use crate::replicated::Records;
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
+use flumen_log::segment::ReadBudget;
 use flumen_log::{Filling, GroupLog};
 use flumen_model::batch::Batches;
 use flumen_model::limits::FILL_PIECE_BYTES;
@@ -20,6 +21,13 @@ use std::time::Duration;
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Another partition has its turn after so many of those.
 const FAILURES_MAX: usize = 8;
+
+/// A shard fills one replica of each kind at a time: no repair waits for a move, which may be large and throttled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    Repair,
+    Move,
+}
 
 impl<H: Host> Shard<H> {
     /// Offsets of committed records that replicas here lack.
@@ -34,11 +42,20 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`Code::NotReady`] where this replica lacks them itself; else as [`Shard::read`].
-    pub async fn records(self: &Rc<Self>, group: GroupId, (from, to): (Offset, Offset)) -> Result<Records> {
+    pub async fn records(self: &Rc<Self>, group: GroupId, range: (Offset, Offset)) -> Result<Records> {
+        self.records_within(self.log.budget(), group, range).await
+    }
+
+    pub(super) async fn records_within(
+        self: &Rc<Self>,
+        budget: &ReadBudget,
+        group: GroupId,
+        (from, to): (Offset, Offset),
+    ) -> Result<Records> {
         let partition = self.partition(group)?;
         let end = reach(&partition.log, from, to)?;
         let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.host, self.log.budget(), from, end, FILL_PIECE_BYTES).await;
+        let read = segments.read(&self.host, budget, from, end, FILL_PIECE_BYTES).await;
         let runs = self.judge_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
@@ -46,18 +63,36 @@ impl<H: Host> Shard<H> {
 
     /// Goes on with what is missing, unless that is under way.
     pub(super) fn fill_some(self: &Rc<Self>) {
-        let (last, is_busy) = self.copies.filled.get();
-        if is_busy || self.copies.lacking.borrow().is_empty() || self.copies.sources.borrow().is_none() {
+        if !self.copies.lacking.borrow().is_empty() && self.copies.sources.borrow().is_some() {
+            [Lane::Repair, Lane::Move].into_iter().for_each(|lane| self.fill_next(lane));
+        }
+    }
+
+    /// The move that brings a group's replica here, unless it makes good the loss of another one.
+    fn errand<'v>(&self, view: &'v MetadataView, group: GroupId) -> Option<&'v Move> {
+        let moving = view.partition(group)?.1.moving.as_deref()?;
+        (!moving.before.contains(&(self.node, self.id)) && !view.is_any_away(&moving.before))
+            .then_some(moving)
+    }
+
+    fn fill_next(self: &Rc<Self>, lane: Lane) {
+        let (last, is_busy) = self.copies.filled[lane as usize].get();
+        if is_busy {
             return;
         }
         let next = {
-            let lacking = self.copies.lacking.borrow();
-            let behind = lacking.range((Bound::Excluded(last), Bound::Unbounded)).next();
-            *behind.or(lacking.first()).expect("it is not empty")
+            let (lacking, view) = (self.copies.lacking.borrow(), self.view.borrow());
+            let by_turns =
+                lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
+            by_turns.copied().find(|group| {
+                self.errand(&view, *group).is_some() == (lane == Lane::Move)
+                    && !self.copies.is_filling(*group)
+            })
         };
+        let Some(next) = next else { return };
         self.copies.lacking.borrow_mut().remove(&next);
         let Ok(partition) = self.partition(next) else { return };
-        self.copies.filled.set((next, true));
+        self.copies.filled[lane as usize].set((next, true));
         let this = self.clone();
         drop(self.host.spawn(async move {
             if let Err(error) = this.fill(&partition).await {
@@ -69,7 +104,7 @@ impl<H: Host> Shard<H> {
                 // Nobody else looks at a group that rests.
                 this.copies.lacks(next);
             }
-            this.copies.filled.set((next, false));
+            this.copies.filled[lane as usize].set((next, false));
         }));
     }
 
@@ -144,10 +179,10 @@ impl<H: Host> Shard<H> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let is_given_up = self.copies.given_up.borrow().contains(&partition.group());
+        let (end, is_given_up) = self.copies.next_piece(partition.group(), range);
         let Records { runs, end } = match is_given_up {
-            true => Records { runs: Vec::new(), end: range.1 },
-            false => self.ask_others(partition, range, turn).await?,
+            true => Records { runs: Vec::new(), end },
+            false => self.ask_others(partition, (range.0, end), turn).await?,
         };
         self.log.fill(filling, (&runs, end), &**self).await?;
         Ok(runs.iter().map(|run| run.len()).sum())
@@ -175,16 +210,15 @@ impl<H: Host> Shard<H> {
         timeout(&self.host, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
     }
 
-    /// What is left of the time that a piece may take: what is written now goes first.
-    fn time_for(&self, group: GroupId, bytes: usize, began: Mono) -> Duration {
-        let rate = self.throttle(group).unwrap_or(u64::MAX).min(self.limits.fill_bytes_per_second).max(1);
-        Duration::from_micros(bytes as u64 * 1_000_000 / rate).saturating_sub(self.host.now().since(began))
-    }
-
-    /// Waits behind a piece. A throttle may be lifted meanwhile, or the replica be let go.
+    /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.
     async fn pause_behind(&self, partition: &Partition<H>, bytes: usize, began: Mono) {
+        let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
+        let paced = self.copies.paced_until.get().max(began).plus(time_at(self.limits.fill_bytes_per_second));
+        self.copies.paced_until.set(paced);
         while !partition.closed.get() && !self.closing.get() {
-            match self.time_for(partition.group(), bytes, began) {
+            let until =
+                self.throttle(partition.group()).map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
+            match until.since(self.host.now()) {
                 Duration::ZERO => return,
                 left => self.host.sleep(left.min(ASK_AGAIN)).await,
             }
@@ -194,7 +228,7 @@ impl<H: Host> Shard<H> {
     /// This shard's part of what Kafka's tools allow a partition that moves, in bytes a second.
     fn throttle(&self, group: GroupId) -> Option<u64> {
         let view = self.view.borrow();
-        let (moving, own) = (view.partition(group)?.1.moving.as_ref()?, view.node(self.node)?);
+        let (moving, own) = (self.errand(&view, group)?, view.node(self.node)?);
         let givers = moving.before.iter().filter_map(|(node, _)| view.node(*node));
         let rates = givers
             .map(|node| node.throttles[Side::Leader as usize])

@@ -5,11 +5,11 @@ use super::Shard;
 use crate::control::Control;
 use crate::replicated::{Replicated, Sources};
 use bytes::{Bytes, BytesMut};
-use flumen_io::Host;
 use flumen_io::local::timeout;
+use flumen_io::{Host, Mono};
 use flumen_log::{GroupLog, GroupState, Image, LogEvents};
 use flumen_model::limits::WRITE_GROUP_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use flumen_replication::{Candidacy, Message, Ready};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,10 +41,12 @@ pub(crate) struct Copies {
     pub(super) lacking: RefCell<BTreeSet<GroupId>>,
     /// Groups whose replica here is damaged, and has lately heard from a leader.
     pub(super) led_elsewhere: RefCell<BTreeSet<GroupId>>,
-    /// Groups whose missing records nobody has any more, and a person has given up.
-    pub(super) given_up: RefCell<BTreeSet<GroupId>>,
-    /// The one that is being filled, or was last; and whether one is.
-    pub(super) filled: Cell<(GroupId, bool)>,
+    /// Missing records that nobody has any more, and a person has given up.
+    pub(super) given_up: RefCell<BTreeMap<GroupId, Vec<(Offset, Offset)>>>,
+    /// For each [`Lane`](super::fill::Lane) the group that is being filled, or was last; and whether one is.
+    pub(super) filled: [Cell<(GroupId, bool)>; 2],
+    /// When the pieces that were fetched so far have had their time.
+    pub(super) paced_until: Cell<Mono>,
 }
 
 impl Copies {
@@ -64,10 +66,25 @@ impl Copies {
         self.lacking.borrow_mut().insert(group);
     }
 
+    pub(super) fn is_filling(&self, group: GroupId) -> bool {
+        self.filled.iter().any(|lane| lane.get() == (group, true))
+    }
+
+    /// The front of a missing range, as far as it is all given up or all to be had; and whether it is given up.
+    pub(super) fn next_piece(&self, group: GroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
+        let given_up = self.given_up.borrow();
+        match given_up.get(&group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
+            Some(&(first, end)) if first <= from => (end.min(to), true),
+            Some(&(first, _)) => (first.min(to), false),
+            None => (to, false),
+        }
+    }
+
     /// A group is gone; it may come back as another replica.
     pub(super) fn forget(&self, group: GroupId) {
         self.installs.borrow_mut().remove(&group);
         self.lacking.borrow_mut().remove(&group);
+        self.given_up.borrow_mut().remove(&group);
     }
 }
 

@@ -39,7 +39,7 @@ impl Aim {
             let nodes = view.nodes().iter();
             let voters = nodes.clone().filter(|node| node.votes).map(Node::state_replica).collect();
             let learners = nodes.clone().filter(|node| !node.votes && node.state != NodeState::Lost);
-            let ticket = (view.size() < nodes.len()).then(|| view.voters_ticket());
+            let ticket = view.has_leavers().then(|| view.voters_ticket());
             return view.is_cluster().then(|| Aim {
                 voters,
                 learners: learners.map(Node::state_replica).collect(),

@@ -102,7 +102,7 @@ impl<H: Host> Shard<H> {
                 &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
             );
             // A fill has files of its own there.
-            while self.copies.filled.get() == (*group, true) {
+            while self.copies.is_filling(*group) {
                 self.host.sleep(AGAIN / 100).await;
             }
             if let Some(segments) = old.log.segments() {

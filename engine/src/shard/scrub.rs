@@ -4,7 +4,8 @@
 use super::Shard;
 use crate::replicated::is_alone;
 use flumen_io::Host;
-use flumen_model::limits::SCRUB_BYTES_PER_SECOND;
+use flumen_log::segment::ReadBudget;
+use flumen_model::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
 use flumen_model::{GroupId, Offset};
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,12 +46,13 @@ impl<H: Host> Shard<H> {
     /// Reads a partition up to an offset, and says how many bytes that were.
     async fn scrub(self: &Rc<Self>, group: GroupId, end: Offset) -> u64 {
         let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
+        let budget = ReadBudget::idle(FILL_PIECE_BYTES);
         while let Ok(from) = self.partition(group).map(|partition| partition.log_start().max(next))
             && from < end
             && tries < TRIES_MAX
             && !self.closing.get()
         {
-            let pause = match self.records(group, (from, end)).await {
+            let pause = match self.records_within(&budget, group, (from, end)).await {
                 Ok(read) => {
                     let piece: u64 = read.runs.iter().map(|run| run.len() as u64).sum();
                     (next, tries, bytes) = (read.end, 0, bytes + piece);

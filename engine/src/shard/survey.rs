@@ -4,7 +4,7 @@ use super::Shard;
 use crate::replicated::{Replicated, Role};
 use flumen_io::Host;
 use flumen_model::cluster::{Holding, Survey};
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, GroupId, Offset, Result};
 use flumen_replication::Driver;
 use std::time::Duration;
 
@@ -56,13 +56,12 @@ impl<H: Host> Shard<H> {
             group,
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Serves(_)),
-            is_whole: log.is_whole()
-                && !self.copies.is_writing(group)
-                && self.copies.filled.get() != (group, true),
+            is_whole: log.is_whole() && !self.copies.is_writing(group) && !self.copies.is_filling(group),
             applied: driver.applied_index().0,
             last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
             end: log.high_watermark(),
-            records_missing: log.missing().iter().map(|(from, to)| to.0 - from.0).sum(),
+            missing: log.missing(),
+            is_full: !self.has_room(),
             fence: fence.map(|(ticket, index)| (ticket, index.0)),
             voters: driver
                 .conf()
@@ -73,22 +72,23 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    /// Has replicas here go on as the only voters of their groups, with what they have. See [`Driver::seize`].
+    /// Has replicas here go on as the only voters of their groups, with what they have and can still fetch. Each comes with the
+    /// records that nobody has. See [`Driver::seize`].
     ///
     /// # Errors
     /// It takes too long; it may be repeated.
-    pub async fn seize(&self, mut groups: Vec<GroupId>) -> Result<()> {
+    pub async fn seize(&self, given_up: Vec<(GroupId, Vec<(Offset, Offset)>)>) -> Result<()> {
+        let mut groups: Vec<GroupId> = given_up.iter().map(|(group, _)| *group).collect();
         let until = self.host.now().plus(SEIZED_WITHIN);
         groups.iter().for_each(|group| {
             tracing::warn!(group = group.0, "a replica goes on alone by order: what only others had is lost")
         });
-        self.copies.given_up.borrow_mut().extend(&groups);
+        self.copies.given_up.borrow_mut().extend(given_up);
         while !groups.is_empty() && self.host.now() < until && !self.closing.get() {
             groups.retain(|group| self.with_group(*group, |replica| self.seize_one(replica)) != Some(true));
             self.flush();
             self.host.sleep(STEP_EVERY).await;
         }
-        self.copies.given_up.take();
         groups.first().map_or(Ok(()), |group| {
             Err(Error::new(
                 Code::Timeout,
@@ -102,7 +102,9 @@ impl<H: Host> Shard<H> {
 
     fn seize_one(&self, replica: &dyn Replicated<H>) -> bool {
         let mut driver = replica.driver().borrow_mut();
-        let is_sole = !replica.log().has_holes() && driver.as_mut().is_some_and(Driver::seize);
+        let is_given_up = |range: &(Offset, Offset)| self.copies.next_piece(replica.log().group(), *range).1;
+        let is_sole = !replica.log().missing().first().is_some_and(is_given_up)
+            && driver.as_mut().is_some_and(Driver::seize);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));
         self.mark(replica);
         is_sole

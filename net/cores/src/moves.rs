@@ -5,7 +5,7 @@ use flumen_engine::metadata::{Node, Place};
 use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{Holding, Survey, Target};
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{GroupId, NodeId, Offset, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,9 +21,9 @@ pub struct Reassign(pub Vec<(GroupId, Vec<Target>)>);
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Elect(pub Vec<GroupId>);
 
-/// Has the shard's replicas of groups go on as their only voters: the others are lost.
+/// Has the shard's replicas of groups go on as their only voters: the others are lost. Each comes with the records that nobody has.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Seize(pub Vec<GroupId>);
+pub struct Seize(pub Vec<(GroupId, Vec<(Offset, Offset)>)>);
 
 /// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -54,6 +54,11 @@ impl Surveyed {
 
     pub(crate) fn leader(&self, group: GroupId) -> Option<&Holding> {
         self.of(group).iter().map(|(_, holding)| holding).filter(|one| one.serves).max_by_key(|one| one.last)
+    }
+
+    /// The nodes with a shard that takes no more records.
+    pub(crate) fn full(&self) -> BTreeSet<NodeId> {
+        self.holdings.values().flatten().filter(|(_, one)| one.is_full).map(|((node, _), _)| *node).collect()
     }
 
     /// The committed index from which on a group is as the aim of a ticket wants it.

@@ -9,7 +9,8 @@ use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
 use flumen_io::Host;
 use flumen_model::cluster::{Holding, Loss, Survey};
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use rangemap::RangeSet;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,8 +20,8 @@ const PRODUCERS_PASSED: u32 = 1 << 24;
 /// Within so long all nodes know who is lost, and speak with them no more.
 const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
 
-/// A loss, and the shard of its keeper.
-type Found = (Loss, Option<Place>);
+/// A loss, the shard of its keeper, and the older records that nobody has.
+type Found = (Loss, Option<Place>, Vec<(Offset, Offset)>);
 
 impl<H: Host> Router<H> {
     /// Says what it costs to go on without some nodes, and does it when that `is_confirmed`. On the first core.
@@ -33,7 +34,7 @@ impl<H: Host> Router<H> {
         let mut found = self.losses(&control.view(), lost).await?;
         if is_confirmed {
             tracing::warn!(?lost, "nodes are given up by order, with all that only they had");
-            found.retain(|(loss, _)| loss.group.is_state());
+            found.retain(|(loss, ..)| loss.group.is_state());
             self.go_on(&control.view(), &found).await?;
             self.give_up(&control.view(), lost).await?;
             let version = self.ask_controller(MetadataVersion).await?;
@@ -49,7 +50,7 @@ impl<H: Host> Router<H> {
             self.go_on(&view, &partitions).await?;
             found.extend(partitions);
         }
-        Ok(found.into_iter().map(|(loss, _)| loss).collect())
+        Ok(found.into_iter().map(|(loss, ..)| loss).collect())
     }
 
     async fn losses(&self, view: &MetadataView, lost: &[NodeId]) -> Result<Vec<Found>> {
@@ -77,7 +78,10 @@ impl<H: Host> Router<H> {
             lost.contains(&node)
                 || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_lacking)
         };
-        let met = view.partitions().filter(|one| one.replicas.iter().any(|replica| is_lost(replica.node)));
+        // One that was leaving a disk when that was lost names it no more.
+        let met = view
+            .partitions()
+            .filter(|one| one.moving.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node)));
         Ok(state
             .chain(met.map(|partition| partition.group))
             .filter_map(|group| loss_of(view, group, &found))
@@ -104,12 +108,12 @@ impl<H: Host> Router<H> {
             let id = node.id;
             (0..node.shards).map(move |shard| (id, ShardId(shard)))
         };
-        let mut homes = view.nodes().iter().filter(|node| node.stays()).flat_map(shards).cycle();
-        let (mut kept, mut empty) = (BTreeMap::<Place, Vec<GroupId>>::new(), Vec::new());
-        for (loss, keeper) in losses {
+        let mut homes = view.nodes().iter().filter(|node| node.counts()).flat_map(shards).cycle();
+        let (mut kept, mut empty) = (BTreeMap::<Place, Vec<_>>::new(), Vec::new());
+        for (loss, keeper, gone) in losses {
             tracing::warn!(?loss, "a group goes on without most of its voters");
             match keeper {
-                Some(place) => kept.entry(*place).or_default().push(loss.group),
+                Some(place) => kept.entry(*place).or_default().push((loss.group, gone.clone())),
                 None => empty.extend(homes.next().map(|place| (loss.group, place))),
             }
         }
@@ -123,7 +127,7 @@ impl<H: Host> Router<H> {
     }
 }
 
-/// What a group loses; nothing when those that have answered can choose a leader. One of which only a damaged replica is left stays
+/// What a group loses; nothing when those that have answered can choose a leader, and have all records. One of which only a damaged replica is left stays
 /// as it is: a person may want its files.
 fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Found> {
     let placed = view.partition(group);
@@ -135,8 +139,9 @@ fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Foun
     let has_most = |voters: &Vec<u64>| {
         2 * left().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
     };
+    let gone = best.map(|(_, best)| missing_everywhere(best, left().map(|(_, one)| one))).unwrap_or_default();
     let is_left_alone = match best {
-        Some((_, best)) => best.voters.iter().all(has_most),
+        Some((_, best)) => best.voters.iter().all(has_most) && gone.is_empty(),
         None => found.of(group).iter().any(|(_, one)| one.is_damaged),
     };
     if is_left_alone || found.leader(group).is_some_and(|leader| leader.voters.iter().all(has_most)) {
@@ -144,10 +149,32 @@ fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Foun
     }
     let (topic, partition) =
         placed.map(|(topic, placed)| (topic.name.to_string(), placed.number)).unwrap_or_default();
-    let (end, records_missing) = best.map(|(_, best)| (best.end, best.records_missing)).unwrap_or_default();
+    let end = best.map(|(_, best)| best.end).unwrap_or_default();
+    let records_missing = gone.iter().map(|(from, to)| to.0 - from.0).sum();
     let keeper = best.map(|(place, _)| *place);
     Some((
         Loss { group, topic, partition, keeper: keeper.map(|(node, _)| node), end, records_missing },
         keeper,
+        gone,
     ))
+}
+
+/// What a replica has yet to fetch, and none of the others can give.
+fn missing_everywhere<'a>(
+    keeper: &Holding,
+    left: impl Iterator<Item = &'a Holding>,
+) -> Vec<(Offset, Offset)> {
+    let missing = |one: &Holding| {
+        one.missing
+            .iter()
+            .filter(|(from, to)| from < to)
+            .map(|(from, to)| *from..*to)
+            .collect::<RangeSet<_>>()
+    };
+    let mut gone = missing(keeper);
+    // One that is not whole although it misses nothing has rotted somewhere.
+    for one in left.filter(|one| one.is_whole || !one.missing.is_empty()) {
+        missing(one).gaps(&(Offset(0)..one.end)).for_each(|had| gone.remove(had));
+    }
+    gone.iter().map(|range| (range.start, range.end)).collect()
 }

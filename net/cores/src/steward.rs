@@ -2,13 +2,15 @@
 //! budget, ends those that have arrived, and lets nodes go that have nothing any more. All that must last is in the metadata:
 //! whoever leads them next makes a plan of his own.
 
+mod budget;
 mod progress;
 
 use crate::desk::Desk;
 use crate::moves::Surveyed;
 use crate::router::Router;
+use budget::Budget;
 use flumen_engine::balance::{self, Facts, Step, Weight};
-use flumen_engine::metadata::{Assignment, MetadataView, Node, NodeState, Partition, Reshape};
+use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
 use flumen_io::{Host, Mono};
 use flumen_model::cluster::{Progress, Survey};
 use flumen_model::{GroupId, NodeId, Result};
@@ -18,8 +20,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Moves under way for each node of the cluster, however small they are.
-const MOVES_PER_NODE_MAX: usize = 16;
 /// Partitions in one command.
 pub(crate) const AT_ONCE: usize = 4096;
 /// So long a balance waits for partitions without a leader, and so often it is looked whether those that must move have one.
@@ -36,9 +36,11 @@ struct Situation {
 impl Situation {
     /// A node that is away for now: a balance without it would have to be made again.
     fn awaited(&self) -> Option<&Node> {
-        self.nodes
-            .iter()
-            .find(|node| node.away && node.state == NodeState::Active && !self.dead.contains(&node.id))
+        self.nodes.iter().find(|node| {
+            (node.away || node.is_arriving())
+                && node.state == NodeState::Active
+                && !self.dead.contains(&node.id)
+        })
     }
 }
 
@@ -55,6 +57,8 @@ struct Memory {
     has_balance: bool,
     /// Partitions that must move, and had no leader then.
     unled: usize,
+    /// Nodes without room, as of the last survey.
+    full: BTreeSet<NodeId>,
     /// The version of the metadata in which there was nothing to do.
     idle_at: Option<u64>,
 }
@@ -92,8 +96,17 @@ impl<H: Host> Steward<H> {
         self.desk.shard().command(&reshape.into()).await.map(drop)
     }
 
-    async fn survey(&self, view: &MetadataView, survey: Survey) -> Surveyed {
-        self.router.survey(view.nodes().iter().filter(|node| !node.away), survey).await
+    /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
+    async fn survey(&mut self, view: &MetadataView, survey: Survey) -> Surveyed {
+        let found = self.router.survey(view.nodes().iter().filter(|node| !node.away), survey).await;
+        let (memory, full) = (&mut self.memory, found.full());
+        if memory.full != full {
+            memory
+                .steps
+                .retain(|step| !budget::receivers(&step.from, &step.to).any(|node| full.contains(&node)));
+            (memory.full, memory.planned) = (full, None);
+        }
+        found
     }
 
     async fn look(&mut self, view: &MetadataView) -> Result<()> {
@@ -108,14 +121,14 @@ impl<H: Host> Steward<H> {
         }
         self.plan(view).await;
         let moving: Vec<&Partition> = view.partitions().filter(|one| one.moving.is_some()).collect();
-        let is_still = moving.is_empty() && view.size() == view.nodes().len();
+        let is_still = moving.is_empty() && !view.has_leavers();
         let found = if is_still { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
         self.tell(view, &moving, &found);
-        let Memory { steps, situation, has_balance, unled, .. } = &self.memory;
+        let Memory { steps, situation, has_balance, unled, full, .. } = &self.memory;
         match situation.balance {
-            _ if !(moving.is_empty() && steps.is_empty()) => {}
+            _ if !steps.is_empty() => {}
             Some(ticket) if *has_balance => self.commit(Reshape::EndBalance(ticket)).await?,
-            None if is_still && *unled == 0 => self.memory.idle_at = Some(view.version()),
+            None if is_still && *unled == 0 && full.is_empty() => self.memory.idle_at = Some(view.version()),
             _ => {}
         }
         let arrived = moving.iter().filter_map(|one| Some((one.group, has_arrived(view, one, &found)?)));
@@ -134,8 +147,17 @@ impl<H: Host> Steward<H> {
             away.map(|node| (node.id, memory.away_since.get(&node.id).copied().unwrap_or(now))).collect();
         let is_long =
             |since: Mono| (1..=now.since(since).as_millis() as u64).contains(&limits.replace_after_ms);
-        let dead: BTreeSet<NodeId> =
-            memory.away_since.iter().filter(|(_, since)| is_long(**since)).map(|(node, _)| *node).collect();
+        // Its machine has joined again with an empty disk.
+        let is_succeeded = |id: NodeId| {
+            let address = view.node(id).and_then(Node::peer_address);
+            limits.replace_after_ms > 0
+                && view
+                    .nodes()
+                    .iter()
+                    .any(|other| !other.away && other.counts() && other.peer_address() == address)
+        };
+        let dead = memory.away_since.iter().filter(|(node, since)| is_long(**since) || is_succeeded(**node));
+        let dead: BTreeSet<NodeId> = dead.map(|(node, _)| *node).collect();
         let old = &memory.situation;
         if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket()) {
             return Ok(());
@@ -146,7 +168,11 @@ impl<H: Host> Steward<H> {
                 "a node has been away for too long: its replicas are made anew where there is room"
             );
         }
-        let is_back = old.dead.difference(&dead).any(|node| view.node(*node).is_some());
+        // A controller before this one may have emptied it.
+        let was_emptied = |id| old.dead.contains(&id) || view.partitions().all(|one| one.on(id).is_none());
+        let is_there = |id| view.node(id).is_some_and(|node| !node.away);
+        let is_back =
+            old.nodes.iter().any(|was| was.away && was.counts() && is_there(was.id) && was_emptied(was.id));
         let situation = Situation { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
         *memory = Memory {
             away_since: std::mem::take(&mut memory.away_since),
@@ -163,7 +189,8 @@ impl<H: Host> Steward<H> {
         let balances =
             memory.situation.balance.is_some() && !memory.has_balance && memory.situation.awaited().is_none();
         let is_fresh = |(version, at): (u64, Mono)| {
-            version == view.version() && (memory.unled == 0 || now.since(at) < LEADERS_WITHIN)
+            version == view.version()
+                && ((memory.unled == 0 && memory.full.is_empty()) || now.since(at) < LEADERS_WITHIN)
         };
         if !balances && (!memory.steps.is_empty() || memory.planned.is_some_and(is_fresh)) {
             return;
@@ -171,6 +198,7 @@ impl<H: Host> Steward<H> {
         let mut facts = Facts {
             led: None,
             dead: memory.situation.dead.clone(),
+            full: memory.full.clone(),
             grows: limits.default_replicas > 1,
             balances: false,
             per_shard_max: limits.partitions_per_shard_max,
@@ -178,7 +206,7 @@ impl<H: Host> Steward<H> {
         // Mostly there is nothing to do, and nobody need be asked.
         let needed = self.compute(view, &facts).await;
         (self.memory.planned, self.memory.unled) = (Some((view.version(), now)), 0);
-        if needed.is_empty() && !balances {
+        if needed.is_empty() && !balances && facts.full.is_empty() {
             return;
         }
         let found = self.survey(view, Survey::Led).await;
@@ -186,6 +214,7 @@ impl<H: Host> Steward<H> {
         let led: BTreeMap<_, _> = leaders
             .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
             .collect();
+        facts.full = self.memory.full.clone();
         facts.balances = balances
             && (led.len() == view.partition_count() || now.since(self.memory.since) > LEADERS_WITHIN);
         self.memory.unled = needed.iter().filter(|step| !led.contains_key(&step.group)).count();
@@ -204,28 +233,31 @@ impl<H: Host> Steward<H> {
         moving: &[&Partition],
         found: &Surveyed,
     ) -> Result<()> {
-        let is_away = |node| view.node(node).is_some_and(|node| node.away);
-        let goes_on = |one: &&&Partition| {
-            found.leader(one.group).is_some()
-                && !one.wanted().iter().any(|new| one.is_newcomer(new) && is_away(new.node))
-        };
-        let (mut count, mut bytes) = moving
-            .iter()
-            .filter(goes_on)
-            .fold((0, 0), |(count, bytes), one| (count + 1, bytes + bytes_left(one, found)));
-        let (shard, mut begun) = (self.desk.shard(), Vec::new());
-        let (newest, count_max) = (shard.control_or_refuse()?.view(), MOVES_PER_NODE_MAX * view.size());
-        while let Some(step) = self.memory.steps.pop_front_if(|step| {
-            count == 0 || (count < count_max && bytes + step.bytes <= shard.limits().moving_bytes_max)
-        }) {
+        let (shard, Memory { steps, full, .. }) = (self.desk.shard(), &mut self.memory);
+        let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
+        for one in moving.iter().filter(|one| found.leader(one.group).is_some()) {
+            let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
+            let to = one.places();
+            if !budget::receivers(before, &to)
+                .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.away))
+            {
+                budget.take(before, &to, bytes_left(one, found));
+            }
+        }
+        let (newest, mut begun) = (shard.control_or_refuse()?.view(), Vec::new());
+        let mut waiting = Vec::new();
+        for step in steps.drain(..steps.len().min(AT_ONCE)) {
             // A person may have had other plans for it.
             let holds =
                 |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
-            if newest.partition(step.group).is_some_and(|(_, one)| holds(one)) {
-                (count, bytes) = (count + 1, bytes + step.bytes);
+            if !budget.admits(&step.from, &step.to, step.bytes) {
+                waiting.push(step);
+            } else if newest.partition(step.group).is_some_and(|(_, one)| holds(one)) {
+                budget.take(&step.from, &step.to, step.bytes);
                 begun.push((step.group, Assignment { places: step.to, is_single: None }));
             }
         }
+        waiting.into_iter().rev().for_each(|step| steps.push_front(step));
         if begun.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(begun)).await }
     }
 

@@ -3,6 +3,9 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
+#[allow(dead_code)]
+#[path = "librdkafka/face.rs"]
+mod face;
 #[path = "../../node/tests/common/packed_files.rs"]
 mod packed_files;
 
@@ -10,11 +13,13 @@ use common::{Node, flumen, said};
 use flumen_client::blocking::Client;
 use flumen_client::{Record, Settings, SubscriberSettings};
 use packed_files::opened;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 use std::fmt::Write as _;
 use std::fs::{File, create_dir_all, read, read_to_string};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The golden directories of all versions: each a packed one and its listing.
 fn all() -> Vec<PathBuf> {
@@ -135,6 +140,22 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
     (Node::try_run(command, data).unwrap(), peer)
 }
 
+/// Has librdkafka write numbers for as long as something else is done, and says how many.
+fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + Send) -> (T, usize) {
+    let producer: BaseProducer = face::config(kafka, &[("enable.idempotence", "true")]).create().unwrap();
+    std::thread::scope(|scope| {
+        let (work, mut count) = (scope.spawn(work), 0);
+        while !work.is_finished() {
+            producer.send(BaseRecord::<(), _>::to(topic).partition(0).payload(&count.to_string())).unwrap();
+            producer.poll(Duration::ZERO);
+            std::thread::sleep(Duration::from_millis(2));
+            count += 1;
+        }
+        producer.flush(face::PATIENCE).unwrap();
+        (work.join().unwrap(), count)
+    })
+}
+
 #[test]
 fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
     let (directory, packed) =
@@ -147,12 +168,22 @@ fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
         assert!(said.contains(words), "{command}: {said}");
     };
     says(&first, "cluster status", "if node 1 lost its disk now");
-    let [second, third, fourth] =
-        ["2", "3", "4"].map(|node| member(&data(node), &["--join", &peer, "--rack", node]).0);
-    says(&third, "cluster balance", "is balanced");
-    says(&second, "cluster status", "any one node more may die");
-    says(&first, "cluster remove 1", "node 1 has left");
-    assert!(first.wait().1.contains("was removed"));
+    first.ok(&["topic", "create", "live"]);
+    let (kafka, at) = (first.kafka().to_owned(), &data);
+    let ([second, third, fourth], written) = while_writing(&kafka, "live", move || {
+        let new = ["2", "3", "4"].map(|node| member(&at(node), &["--join", &peer, "--rack", node]).0);
+        says(&new[1], "topic alter live --partitions 4", "changed");
+        says(&new[1], "cluster balance", "is balanced");
+        says(&new[0], "cluster status", "any one node more may die");
+        says(&new[0], "cluster drain 2", "node 2 is empty");
+        says(&new[0], "cluster undrain 2", "node 2 takes part again");
+        says(&new[0], "cluster balance --stop", "nothing moves");
+        says(&first, "cluster remove 1", "node 1 has left");
+        assert!(first.wait().1.contains("was removed"));
+        new
+    });
+    let read = face::read(third.kafka(), ("live", 0), 0, written);
+    assert!(read.into_iter().eq((0..written).map(face::Record::of)));
 
     second.ok(&["topic", "create", "new"]);
     second.produce(&["new"], "one\n");

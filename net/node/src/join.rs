@@ -24,6 +24,8 @@ const JOIN_AGAIN: Duration = Duration::from_millis(250);
 const TELL_EVERY: usize = 40;
 /// How often a member looks whether it is one.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// After so many looks one that does not vote asks around, whatever it believes.
+const DOUBT_EVERY: usize = 5;
 
 /// The nodes of a cluster, as one of them knows.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
@@ -176,10 +178,13 @@ pub(crate) async fn stay_in_touch<H: Host>(
     shard: Weak<Shard<H>>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
+    let mut asked = 0;
     for turn in 0.. {
         let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) else { return };
         let Some(view) = shard.control().map(|control| control.view()) else { return };
-        let (me, is_led) = (shard.node(), shard.leader_of(GroupId::METADATA).is_some());
+        // One that does not vote never misses its leader.
+        let doubts = turn % DOUBT_EVERY == 0 && view.has_moves() && !shard.voters().contains(&shard.node());
+        let (me, is_led) = (shard.node(), shard.leader_of(GroupId::METADATA).is_some() && !doubts);
         drop(shard);
         // Those who are away may have given this node up, and gone on.
         let others = view.nodes().iter().filter(|node| node.id != me && (!is_led || node.away));
@@ -188,11 +193,12 @@ pub(crate) async fn stay_in_touch<H: Host>(
             .iter()
             .filter(|_| !is_led || (view.nodes().len() == 1 && turn < 2 * cluster.join.len()));
         let known: Vec<&Address> = told.chain(others.filter_map(|node| node.peer_address())).collect();
-        let said = match known.get(turn % known.len().max(1)) {
+        let said = match known.get(asked % known.len().max(1)) {
             _ if is_out(&view, me) => Some(Said::Removed),
             Some(at) => ask(&host, cluster, peers.roster(), at).await.ok(),
             None => None,
         };
+        asked += usize::from(!known.is_empty());
         let data = common.config.data.display();
         let end = |message: String| common.observer.failed(Error::new(Code::InvalidSetting, message));
         match said {

@@ -61,6 +61,21 @@ fn a_learner_counts_while_it_answers_and_a_removed_replica_does_not() {
 }
 
 #[test]
+fn one_voter_becomes_three_in_one_change_however_late_the_third_is() {
+    let mut ring = Ring::new(1);
+    (2..=3).for_each(|n| ring.create(id(n), Restored::joining()));
+    ring.elect_this(1);
+    let mut seen = Vec::new();
+    for turn in 0..200 {
+        ring.driver(1).approach(&ids([1, 2, 3]), &[]);
+        ring.run_without(1, if turn < 100 { &[3] } else { &[] });
+        seen.push(ring.driver(1).conf().voters.len());
+    }
+    seen.dedup();
+    assert_eq!(seen, [1, 3]);
+}
+
+#[test]
 fn a_change_is_not_refused_because_the_leader_has_just_counted_its_quorum() {
     for ticks in 0..12 {
         let mut ring = Ring::new(3);

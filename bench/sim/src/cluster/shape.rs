@@ -21,7 +21,7 @@ const DONE_WITHIN: Duration = Duration::from_secs(100);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What may happen meanwhile.
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 17] = [
     Kind::Kill,
     Kind::KillAtChange,
     Kind::Stop,
@@ -35,6 +35,10 @@ const KINDS: [Kind; 13] = [
     Kind::Cut,
     Kind::SlowLink,
     Kind::SlowDisk,
+    Kind::Isolate,
+    Kind::Reset,
+    Kind::HangingDisk,
+    Kind::FullDisk,
 ];
 
 /// Something that is done to a cluster. Whom it meets is drawn then.
@@ -147,6 +151,7 @@ impl Architect {
             self.make(change).await?;
             self.linger().await;
         }
+        self.order(Order::Finalize).await?;
         self.order(Order::Balance).await?;
         self.settle().await
     }

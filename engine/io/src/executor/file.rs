@@ -91,11 +91,12 @@ impl CoreFile {
         (flushed, transfer.buf)
     }
 
-    async fn read(&self, position: u64, len: usize) -> io::Result<Bytes> {
+    async fn read(self, position: u64, len: usize, is_idle: bool) -> io::Result<Bytes> {
+        check::read(position, len)?;
         let mut transfer = self.transfer(CoreBuf::to_fill(len), position);
         // Only the end of the file ends a read within a block.
         while !transfer.is_done() && transfer.done.is_multiple_of(BLOCK_BYTES) {
-            let (got, back) = self.0.core.read(transfer).await;
+            let (got, back) = self.0.core.read(transfer, is_idle).await;
             transfer = back;
             match got {
                 Ok(0) => break,
@@ -127,11 +128,11 @@ impl File for CoreFile {
     }
 
     fn read_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static {
-        let file = self.clone();
-        async move {
-            check::read(position, len)?;
-            file.read(position, len).await
-        }
+        self.clone().read(position, len, false)
+    }
+
+    fn read_idly_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + 'static {
+        self.clone().read(position, len, true)
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {

@@ -144,9 +144,9 @@ impl Core {
     }
 
     /// Reads once.
-    pub(super) async fn read(&self, transfer: Transfer) -> (io::Result<usize>, Transfer) {
+    pub(super) async fn read(&self, transfer: Transfer, is_idle: bool) -> (io::Result<usize>, Transfer) {
         match &self.reactor {
-            Reactor::Ring(ring) => ring.read(transfer).await,
+            Reactor::Ring(ring) => ring.read(transfer, is_idle).await,
             Reactor::Plain(_) => self.helper.call(move || plain_host::read(transfer)).await,
         }
     }

@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// The directory that relative paths begin at.
 const HERE: Fd = Fd(libc::AT_FDCWD);
+/// `IOPRIO_CLASS_IDLE`, which needs no right.
+const IDLE_CLASS: u16 = 3 << 13;
 
 fn kind(is_hurried: bool) -> Kind {
     if is_hurried { Kind::Awaited } else { Kind::Plain }
@@ -43,10 +45,11 @@ impl Ring {
     }
 
     /// Reads into what is left of the buffer, or a part of it.
-    pub(crate) fn read(self: &Rc<Self>, mut transfer: Transfer) -> Operation<Transfer> {
+    pub(crate) fn read(self: &Rc<Self>, mut transfer: Transfer, is_idle: bool) -> Operation<Transfer> {
         let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
         let next = transfer.next();
         let entry = opcode::Read::new(fd, next.as_mut_ptr(), next.len() as u32).offset(position);
+        let entry = entry.ioprio(if is_idle { IDLE_CLASS } else { 0 });
         // SAFETY: as in `write`.
         unsafe { self.begin(entry.build(), transfer, Kind::Plain) }
     }

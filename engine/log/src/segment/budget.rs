@@ -9,12 +9,23 @@ pub struct ReadBudget {
     gate: Gate,
     bytes_in_flight_max: usize,
     request_bytes: usize,
+    pub(super) is_idle: bool,
 }
 
 impl ReadBudget {
     /// A budget of `bytes_in_flight_max` bytes, read in requests of `request_bytes`.
     pub fn new(bytes_in_flight_max: usize, request_bytes: usize) -> ReadBudget {
-        ReadBudget { gate: Gate::new(bytes_in_flight_max), bytes_in_flight_max, request_bytes }
+        ReadBudget {
+            gate: Gate::new(bytes_in_flight_max),
+            bytes_in_flight_max,
+            request_bytes,
+            is_idle: false,
+        }
+    }
+
+    /// One request at a time, in the disk's idle class. It is shared with nobody, who would wait for as long as the disk is busy.
+    pub fn idle(request_bytes: usize) -> ReadBudget {
+        ReadBudget { is_idle: true, ..ReadBudget::new(request_bytes, request_bytes) }
     }
 
     /// Bytes of one request to the device.

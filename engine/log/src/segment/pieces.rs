@@ -152,7 +152,10 @@ struct VerifiedRead<H: Host> {
 impl<H: Host> VerifiedRead<H> {
     async fn run(self) -> Verified {
         let permit = self.budget.take(self.len).await;
-        let read = self.file.read_at(self.start, self.len).await;
+        let read = match self.budget.is_idle {
+            true => self.file.read_idly_at(self.start, self.len).await,
+            false => self.file.read_at(self.start, self.len).await,
+        };
         drop(permit);
         // Those that wait for the permit go to the device first.
         self.host.yield_now().await;

@@ -139,6 +139,16 @@ impl Node {
         matches!(self.state, NodeState::Active | NodeState::Draining)
     }
 
+    /// Whether it has a number, and has not heard from the cluster yet. Perhaps nobody can reach it.
+    pub fn is_arriving(&self) -> bool {
+        self.joined_at.is_some() && self.addresses.is_none()
+    }
+
+    /// Whether it may be given replicas and a vote.
+    pub fn counts(&self) -> bool {
+        self.stays() && !self.is_arriving()
+    }
+
     /// Where it listens for the others, as it has said last.
     pub fn peer_address(&self) -> Option<&Address> {
         self.joined_at.as_ref().or(self.addresses.as_ref().map(|addresses| &addresses.peers))

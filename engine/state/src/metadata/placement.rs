@@ -73,7 +73,7 @@ impl Loads {
     pub(super) fn place(&self, nodes: &[Node], wanted: &Wanted<'_>) -> Result<Vec<Places>> {
         let mut candidates: Vec<_> = nodes
             .iter()
-            .filter(|node| node.stays())
+            .filter(|node| node.counts())
             .map(|node| Candidate::new(self, node, wanted.old))
             .collect();
         candidates.sort_by_key(|candidate| !candidate.node.votes);

@@ -4,7 +4,7 @@
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
-use super::topic::{GroupHome, Partition, Replica, Tombstone, Topic};
+use super::topic::{GroupHome, Partition, Place, Replica, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_MOVES};
 use flumen_model::topic::TopicName;
 use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId, UnixMillis};
@@ -56,7 +56,7 @@ impl Tables {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.nodes.iter().filter(|node| node.stays()).count()
+        self.nodes.iter().filter(|node| node.counts()).count()
     }
 
     /// Puts a topic in, or in the place of its older self. Groups never leave a living topic.
@@ -126,9 +126,19 @@ impl MetadataView {
         self.tables.has_moves()
     }
 
-    /// How many nodes there are that stay.
+    /// How many nodes there are that count.
     pub fn size(&self) -> usize {
         self.tables.size()
+    }
+
+    /// Whether one of some places is on a node that does not answer.
+    pub fn is_any_away(&self, places: &[Place]) -> bool {
+        places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.away))
+    }
+
+    /// Whether some node is to be removed.
+    pub fn has_leavers(&self) -> bool {
+        !self.nodes().iter().all(Node::stays)
     }
 
     /// Whether a node of this number was there and is gone for good.

@@ -4,7 +4,8 @@ use super::Desk;
 use crate::moves::{Elect, Reassign, Seize};
 use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{
-    Assignment, Command, Metadata, MetadataView, NodeState, Partition, Place, ReplicationFactor, Reshape,
+    Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
+    Reshape,
 };
 use flumen_io::Host;
 use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
@@ -62,7 +63,12 @@ impl<H: Host> Desk<H> {
     /// Commits what needs moves. What would be refused turns nothing on.
     pub(super) async fn reshape(&self, command: &Command) -> Result<()> {
         self.shard.control_or_refuse()?.metadata.read(|metadata| metadata.rehearse_with_moves(command))??;
-        self.shard.take_on_moves().await?;
+        let replaces = matches!(
+            command,
+            Command::Reshape(Reshape::Join(_))
+                | Command::SetNodeState { state: NodeState::Leaving | NodeState::Lost, .. }
+        );
+        self.shard.take_on_moves(replaces).await?;
         self.shard.command(command).await.map(drop)
     }
 
@@ -92,7 +98,7 @@ impl<H: Host> Desk<H> {
                 Vec::new()
             }
             Order::Remove(node, false)
-                if state(node).is_some() && (2..=REPLICAS_MAX).contains(&view.size()) =>
+                if view.node(node).is_some_and(Node::counts) && (2..=REPLICAS_MAX).contains(&view.size()) =>
             {
                 return Err(invalid(format!(
                     "without node {node} an ack would mean one disk, and everything would stop with that one: let another node join first, or say --shrink"
@@ -184,6 +190,16 @@ impl Placer<'_> {
                 return Err(Error::new(
                     Code::InvalidReplication,
                     "two voters would stop when either is lost: name one node, or three",
+                ));
+            }
+            ([(first, _), (second, _)], _)
+                if view.node(*second).is_some_and(|node| node.votes) && first != second =>
+            {
+                return Err(Error::new(
+                    Code::InvalidReplication,
+                    format!(
+                        "of two nodes the one that votes leads, and that is node {second}: name it first"
+                    ),
                 ));
             }
             _ => {

@@ -119,7 +119,7 @@ structs! {
     Records { runs end }
     LedThere { version partitions }
     Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
-    Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end records_missing fence voters }
+    Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
     Take { ticket groups holder records_max bytes_max wait }
     TakenRecords { group lent records }
     SettleLent { group member spoken }

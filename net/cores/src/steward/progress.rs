@@ -15,7 +15,7 @@ fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) ->
 }
 
 /// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
-/// Of these only one that was there before may be away.
+/// Of these only one that was there before may be away, or full.
 pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
     let ticket = partition.moving.as_ref()?.ticket;
     let fence = found.fence(partition.group, ticket)?;
@@ -23,7 +23,8 @@ pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Su
         holding(partition, replica, found).is_some_and(|one| one.is_whole && one.applied >= fence)
     };
     let is_excused = |replica: &Replica| {
-        !partition.is_newcomer(replica) && view.node(replica.node).is_some_and(|node| node.away)
+        let is_full = holding(partition, replica, found).is_some_and(|one| one.is_full);
+        !partition.is_newcomer(replica) && (is_full || view.is_any_away(&[replica.place()]))
     };
     let voters = partition.voters();
     let is_safe = 2 * voters.iter().filter(|voter| has_all(voter)).count() > voters.len()
@@ -55,6 +56,17 @@ pub(super) fn obstacles(
                 "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
             ));
         }
+        if memory.full.contains(&id) && moving.iter().any(awaits) {
+            return Some(format!(
+                "node {id} has a full disk, and moves wait for it: give it room, or take them back"
+            ));
+        }
+        let is_stranded = |one: &&Partition| awaits(one) && found.leader(one.group).is_none();
+        if moving.iter().any(is_stranded) {
+            return Some(format!(
+                "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
+            ));
+        }
         let shall_be_empty = node.state != NodeState::Active || situation.dead.contains(&id);
         let (led, unled): (Vec<&Partition>, Vec<_>) =
             moving.iter().partition(|one| found.leader(one.group).is_some());
@@ -67,7 +79,7 @@ pub(super) fn obstacles(
                 "node {id} keeps replicas ({kept}) of partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
             )),
             kept => Some(format!(
-                "node {id} keeps replicas ({kept}) that no other node can take: let one join, or start those that are away"
+                "node {id} keeps replicas ({kept}) that no other node can take: let one join, make room, or start those that are away"
             )),
         }
     };

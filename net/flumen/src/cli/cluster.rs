@@ -49,8 +49,8 @@ Examples:
   flumen cluster recover --lost 2,3
   flumen cluster recover --lost 2,3 --accept-loss")]
     Recover {
-        /// The nodes that never come back.
-        #[arg(long, value_name = "NODE,...", value_parser = node, value_delimiter = ',', required = true)]
+        /// The nodes that never come back; none where a disk was lost and its node runs again.
+        #[arg(long, value_name = "NODE,...", value_parser = node, value_delimiter = ',')]
         lost: Vec<NodeId>,
         /// Do it.
         #[arg(long)]

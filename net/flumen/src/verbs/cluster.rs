@@ -50,6 +50,8 @@ struct Node {
     /// Its replicas that lack something, and the most entries that one of them lacks, as their leaders see it.
     behind: u64,
     entries_behind_max: u64,
+    /// Its disk takes no more records.
+    full: bool,
 }
 
 pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
@@ -69,6 +71,7 @@ pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
             .and_then(|native| native.parse().ok());
         let Some(shards) = address.and_then(|address| shards_of(&address).ok()) else { continue };
         cluster.nodes[at].leads = Some(shards.iter().map(|shard| number(shard, "/cluster/leads")).sum());
+        cluster.nodes[at].full = shards.iter().any(|shard| shard["full"] == true);
         shards.iter().for_each(|shard| cluster.note_behind(shard));
     }
     form.answer(&cluster, Cluster::text);
@@ -222,7 +225,10 @@ impl Cluster {
             lines.push(format!("{stopped} cannot be written to: start the nodes that are away"));
         }
         let mut stop = self.stop_with.iter().filter(|(_, count)| **count > 0).peekable();
-        let is_in_doubt = self.nodes.iter().any(|node| !node.away && node.leads.is_none());
+        let is_in_doubt = self.nodes.iter().any(|node| node.full || (!node.away && node.leads.is_none()));
+        lines.extend(self.nodes.iter().filter(|node| node.full).map(|Node { node, .. }| {
+            format!("node {node} has a full disk: its partitions would take no records if another one died")
+        }));
         if stop.peek().is_none() && there.len() > majority && !is_in_doubt {
             lines.push("any one node more may die: nothing would stop".to_owned());
         }
@@ -286,6 +292,14 @@ mod tests {
         let said = said(2, json!({ "1": 5 }), &[0, 1, 2]);
         assert!(said.contains("if node 1 died now, 5 partitions would stop"), "{said}");
         assert!(said.contains("2 partitions cannot be written to"), "{said}");
+    }
+
+    #[test]
+    fn no_other_node_may_die_beside_one_that_is_full() {
+        let mut cluster = Cluster::of(&whole(0, json!({})));
+        cluster.nodes.iter_mut().for_each(|node| (node.leads, node.full) = (Some(1), node.node == 2));
+        let said = cluster.text();
+        assert!(said.contains("node 2 has a full disk") && !said.contains("any one node more"), "{said}");
     }
 
     #[test]

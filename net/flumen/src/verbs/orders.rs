@@ -7,10 +7,10 @@ use crate::cli::cluster::{ClusterCommand, MoveArgs, Wait};
 use crate::print::{self, Form, progress, units};
 use flumen_client::Servers;
 use flumen_model::cluster::{Order, Progress};
-use flumen_model::{Code, Error, Kind, Result};
+use flumen_model::{Code, Error, Kind, NodeId, Result};
 use flumen_wire::{OrderRequest, ReplicasRequest};
 use serde::Serialize;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(300);
@@ -46,6 +46,11 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
     };
     let last = give(&mut Ask::connect(servers)?, &order, wait)?;
+    if let ClusterCommand::Move(args) = command
+        && is_done(&order, &last)
+    {
+        check_arrived(args, servers)?;
+    }
     let ended = Ended {
         done: is_done(&order, &last),
         partitions_left: partitions_left(&last),
@@ -63,8 +68,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
 fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
     let (mut ask, name, number) = (Ask::connect(servers)?, &args.partition.topic, args.partition.partition);
     let group = Ask::partition(&ask.topic(name)?, number)?.group;
-    let placed = newest(ask.server(), &ReplicasRequest { topic: name.clone() }, &settings())?;
-    let has = placed.partitions.get(number.0 as usize).map_or(0, |one| one.wanted.len());
+    let has = nodes_of(args, &ask)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < has {
         let message = format!(
             "{name}/{number} has {has} replicas: name a node for each, or say --shrink to give the others up"
@@ -72,6 +76,29 @@ fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
         return Err(Error::new(Code::InvalidRequest, message));
     }
     Ok(Order::Move(group, args.to.clone()))
+}
+
+/// The nodes that shall have the partition.
+fn nodes_of(args: &MoveArgs, ask: &Ask) -> Result<BTreeSet<NodeId>> {
+    let placed = newest(ask.server(), &ReplicasRequest { topic: args.partition.topic.clone() }, &settings())?;
+    let placed = placed.partitions.get(args.partition.partition.0 as usize);
+    Ok(placed.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
+}
+
+/// A move also ends when somebody else takes it back, or one of its nodes is emptied.
+fn check_arrived(args: &MoveArgs, servers: &Servers) -> Result<()> {
+    let began = Instant::now();
+    // The node that is asked may be a moment behind the controller.
+    while !args.cancel
+        && nodes_of(args, &Ask::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
+    {
+        if began.elapsed() > TELL_EVERY {
+            let message = "the partition was sent elsewhere meanwhile: see `flumen topic describe`";
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
 }
 
 /// Gives an order, and shows how far the cluster is until it is done.
@@ -182,4 +209,19 @@ fn estimate(progress: &Progress, (bytes, partitions): (u64, u64), took: Duration
         .ok()
         .filter(|_| left > 0);
     (1.0 - left as f64 / all.max(1) as f64, rest.map(|rest| format!("about {} left", units::span(rest))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_is_estimated_by_the_pace_so_far_and_not_before_there_is_one() {
+        let at = |bytes_left| {
+            estimate(&Progress { bytes_left, ..Progress::default() }, (4 << 30, 0), Duration::from_secs(10))
+        };
+        assert_eq!(at(4 << 30), (0.0, None));
+        assert_eq!(at(3 << 30), (0.25, Some(format!("about {} left", units::span(Duration::from_secs(30))))));
+        assert_eq!(at(0), (1.0, None));
+    }
 }

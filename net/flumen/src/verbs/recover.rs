@@ -76,7 +76,7 @@ impl Row {
             (.., missing) => (
                 partition,
                 format!(
-                    "records from offset {end} on, and {} older ones that were not copied yet",
+                    "records from offset {end} on, and {} older ones that nobody else has",
                     units::count(missing)
                 ),
             ),

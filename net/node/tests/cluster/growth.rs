@@ -6,10 +6,10 @@ use crate::nodes::{Nodes, PEERS, ms};
 use flumen_io::Host;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataResponse, ProduceResponse};
-use flumen_model::NodeId;
 use flumen_model::cluster::Order;
+use flumen_model::{NodeId, ShardId};
 use flumen_node::{ClusterConfig, NodeConfig, Secret};
-use flumen_wire::AlterTopicRequest;
+use flumen_wire::{AlterTopicRequest, ReplicasRequest};
 
 fn cluster(config: &mut NodeConfig) -> &mut ClusterConfig {
     config.cluster.as_mut().unwrap()
@@ -121,5 +121,29 @@ fn of_two_nodes_an_ack_means_both_disks_where_the_topic_asks_for_that() {
         nodes.insist(&AlterTopicRequest { name: "orders".to_owned(), settings }).await.unwrap();
         assert!(!is_acked_beside_a_hanging_disk().await);
         nodes.produce("orders", 0, "both").await;
+    });
+}
+
+#[test]
+fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cores() {
+    each(2, |nodes| async move {
+        nodes.stock("orders", -1, 40).await;
+        nodes.remove(2).await;
+        let settings = vec![("min.insync.replicas".to_owned(), "2".to_owned())];
+        nodes.insist(&AlterTopicRequest { name: "orders".to_owned(), settings }).await.unwrap();
+        let placed = nodes.insist(&ReplicasRequest { topic: "orders".to_owned() }).await.unwrap();
+        let [(voter, shard), (copy, its)] = placed.partitions[0].wanted[..] else { panic!("{placed:?}") };
+        let refused = nodes.order(nodes.move_of("orders", &[copy.0, voter.0]).await).await;
+        assert!(refused.unwrap_err().message.contains("name it first"));
+        nodes.kill(copy.0 as usize - 1);
+        let Order::Move(group, _) = nodes.move_of("orders", &[]).await else { unreachable!() };
+        let to = vec![(voter, Some(ShardId(1 - shard.0))), (copy, Some(its))];
+        nodes.order(Order::Move(group, to)).await.unwrap();
+        for _ in 0..100 {
+            let answer: Option<ProduceResponse> =
+                nodes.ask_one(voter.0 as usize - 1, Api::Produce, 9, &produce("orders", 0, "one")).await;
+            assert!(answer.is_none_or(|answer| answer.responses[0].partition_responses[0].error_code != 0));
+            nodes.host.sleep(ms(30)).await;
+        }
     });
 }

@@ -10,6 +10,7 @@ mod client;
 mod disks;
 mod features;
 mod growth;
+mod healing;
 mod nodes;
 mod orders;
 mod reassign;

@@ -114,6 +114,51 @@ fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_k
         }
         let missing: u64 = losses.iter().map(|loss| loss.records_missing).sum();
         assert!(missing > 0);
-        assert_eq!(nodes.count("half").await as u64, 41 - missing);
+        assert!((41 - missing..41).contains(&(nodes.count("half").await as u64)));
+    });
+}
+
+#[test]
+fn what_the_newest_replica_lacks_and_an_older_one_has_is_not_given_up() {
+    each(2, |nodes| async move {
+        nodes.kill(1);
+        nodes.start_with(1, |config| config.limits.fill_bytes_per_second = 30_000);
+        nodes.let_join(3).await;
+        nodes.let_join(4).await;
+        nodes.stock("orders", -1, 40).await;
+        nodes.carry_out(nodes.move_of("orders", &[4, 5, 3]).await).await;
+        nodes.order(nodes.move_of("orders", &[4, 5, 2]).await).await.unwrap();
+        nodes.host.sleep(ms(2_000)).await;
+        nodes.cut_off(2);
+        nodes.produce("orders", 0, "newest").await;
+        nodes.host.sleep(ms(200)).await;
+        (3..5).for_each(|node| nodes.lose_power(node));
+        nodes.cluster.heal_links();
+        let losses = nodes.recover(&[4, 5], true).await.unwrap();
+        assert_eq!((losses[0].keeper, losses[0].records_missing), (Some(NodeId(2)), 0));
+        nodes.carry_out(Order::Look).await;
+        assert_eq!(nodes.count("orders").await, 41);
+    });
+}
+
+#[test]
+fn an_only_replica_whose_disk_is_lost_on_its_way_is_named_and_goes_on_by_order() {
+    each(2, |nodes| async move {
+        nodes.stock("scratch", 1, 40).await;
+        nodes.carry_out(nodes.move_of("scratch", &[1]).await).await;
+        nodes.throttle(2, Some("1000")).await;
+        nodes.order(nodes.move_of("scratch", &[2]).await).await.unwrap();
+        nodes.host.sleep(ms(2_000)).await;
+        nodes.kill(0);
+        nodes.machine(0).replace_disk();
+        nodes.start(0);
+        nodes.wait_ready().await;
+        nodes.held_up_by("cluster recover").await;
+        let losses = nodes.recover(&[], true).await.unwrap();
+        assert_eq!(told(&losses), [("scratch", Some(2), 40)]);
+        nodes.throttle(2, None).await;
+        nodes.carry_out(Order::Look).await;
+        nodes.produce("scratch", 0, "on").await;
+        assert!(nodes.count("scratch").await as u64 >= 41 - losses[0].records_missing);
     });
 }

@@ -66,7 +66,6 @@ impl Metadata {
                 format!("node {} answers at {peers}: give this one an address of its own", other.id);
             return Err(Error::new(Code::Busy, message));
         }
-        // Nothing is placed there before it answers.
         self.put_node(Node { id, is_later: true, away: true, votes: false, joined_at, ..Node::born(member) });
         Ok(if *takes_share { self.ask_for_balance() } else { Outcome::Reshaped })
     }

@@ -54,6 +54,11 @@ impl MetadataView {
                     node.shards - 1
                 ));
             }
+            if node.is_arriving() {
+                return refused(format!(
+                    "node {id} has not heard from the others yet: do they reach its --peer?"
+                ));
+            }
             if !node.stays() && partition.at((id, shard)).is_none() {
                 return refused(format!("node {id} is leaving the cluster: name another one"));
             }

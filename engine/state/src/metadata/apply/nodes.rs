@@ -75,7 +75,7 @@ impl Metadata {
         let node = Node { state, away: old.away || state == NodeState::Lost, ..old.clone() };
         if !node.stays() {
             self.check_moves()?;
-            if old.stays() && self.tables.size() == 1 {
+            if old.counts() && self.tables.size() == 1 {
                 return Err(invalid(format!("node {} is the last one: let another one join first", node.id)));
             }
         }

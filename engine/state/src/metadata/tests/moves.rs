@@ -1,6 +1,6 @@
 //! Nodes that join and leave, and partitions that move: what is kept until when, and what is refused.
 
-use super::cluster::{address, member};
+use super::cluster::{address, announcement, member};
 use super::*;
 use proptest::prelude::*;
 
@@ -33,8 +33,10 @@ impl Group {
     fn with_partition() -> (Group, GroupId) {
         let mut group = Group::with_moves(3, 1);
         let id = group.create("orders", 1).partitions[0].group;
-        for reshape in [assign(id, &[1, 2, 3]), join(4, 0, 1), join(5, 0, 1)] {
-            group.run(reshape.into());
+        group.run(assign(id, &[1, 2, 3]).into());
+        for node in [4, 5] {
+            group.run(join(node, 0, 1).into());
+            group.run(Command::Announce(Announcement { batch_bytes_max: 4096, ..announcement(node) }));
         }
         (group, id)
     }
@@ -115,6 +117,17 @@ fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_agai
 }
 
 #[test]
+fn nodes_that_the_others_never_reach_get_no_replica() {
+    let mut group = Group::with_moves(1, 1);
+    (2..=3).for_each(|node| drop(group.run(join(node, 0, 1).into())));
+    let alone = group.create("before", 1).partitions[0].clone();
+    assert_eq!(nodes(&alone.replicas), [1]);
+    assert!(group.refused(assign(alone.group, &[2]).into()).message.contains("has not heard"));
+    (2..=3).for_each(|node| drop(group.run(Command::Announce(announcement(node)))));
+    assert_eq!(group.create("after", 1).partitions[0].replicas.len(), 3);
+}
+
+#[test]
 fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
     let mut group = Group::cluster(3, 1);
     for command in [join(4, 0, 1).into(), Reshape::Balance.into(), set(1, NodeState::Leaving)] {
@@ -177,6 +190,11 @@ fn drawn(group: &Group, (turn, kind, node): (u32, u8, u32), places: Places) -> C
         3 => group.finish(),
         4 => Reshape::BeginAgain(vec![(id, places[0])]).into(),
         5 => Command::ReplaceNode(Member { id: NodeId(node), ..member(turn, 1) }),
+        7 => Command::Announce(Announcement {
+            directory: view.node(NodeId(node)).map(|known| known.directory).unwrap_or_default(),
+            batch_bytes_max: 4096,
+            ..announcement(node)
+        }),
         6 if node == 1 => Command::DeleteTopic { topic: topic.id },
         _ => Reshape::Assign(vec![(id, Assignment { is_single: Some(places.len() == 1), places })]).into(),
     }

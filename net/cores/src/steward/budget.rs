@@ -1,0 +1,64 @@
+//! How much may be on its way to each node. What makes good a node that is away has a budget of its own, and waits for nothing else.
+//! Pure.
+
+use flumen_engine::metadata::{MetadataView, Place};
+use flumen_model::NodeId;
+use std::collections::BTreeMap;
+
+/// Moves under way to one node, however small they are.
+const MOVES_MAX: usize = 32;
+
+/// See the head of this file.
+pub(super) struct Budget<'a> {
+    view: &'a MetadataView,
+    bytes_max: u64,
+    /// Moves and their bytes, by node and by whether they are repairs.
+    taken: BTreeMap<(NodeId, bool), (usize, u64)>,
+}
+
+/// The nodes to which a move copies.
+pub(super) fn receivers(from: &[Place], to: &[Place]) -> impl Iterator<Item = NodeId> {
+    to.iter().filter(|place| !from.contains(place)).map(|(node, _)| *node)
+}
+
+impl<'a> Budget<'a> {
+    pub(super) fn new(view: &'a MetadataView, bytes_max: u64) -> Budget<'a> {
+        Budget { view, bytes_max, taken: BTreeMap::new() }
+    }
+
+    /// Whether a move may begin. One always may, however large it is.
+    pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
+        let (is_repair, each) = (self.view.is_any_away(from), bytes_each(from, to, bytes));
+        let mut taken = receivers(from, to).filter_map(|node| self.taken.get(&(node, is_repair)));
+        taken.all(|(moves, taken)| *moves < MOVES_MAX && taken + each <= self.bytes_max)
+    }
+
+    pub(super) fn take(&mut self, from: &[Place], to: &[Place], bytes: u64) {
+        let (is_repair, each) = (self.view.is_any_away(from), bytes_each(from, to, bytes));
+        for node in receivers(from, to) {
+            let (moves, taken) = self.taken.entry((node, is_repair)).or_default();
+            (*moves, *taken) = (*moves + 1, *taken + each);
+        }
+    }
+}
+
+fn bytes_each(from: &[Place], to: &[Place], bytes: u64) -> u64 {
+    bytes / receivers(from, to).count().max(1) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flumen_model::ShardId;
+
+    #[test]
+    fn each_node_takes_one_move_of_any_size_and_more_within_its_own_budget() {
+        let (view, on) = (MetadataView::default(), |node| [(NodeId(node), ShardId(0))]);
+        let mut budget = Budget::new(&view, 100);
+        assert!(budget.admits(&on(1), &on(2), 1_000));
+        budget.take(&on(1), &on(2), 60);
+        assert!(budget.admits(&on(1), &on(2), 40) && !budget.admits(&on(1), &on(2), 41));
+        (0..MOVES_MAX).for_each(|_| budget.take(&on(1), &on(3), 0));
+        assert!(!budget.admits(&on(1), &on(3), 0) && budget.admits(&on(1), &on(4), 100));
+    }
+}
