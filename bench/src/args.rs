@@ -67,7 +67,11 @@ impl Common {
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// The least that round trips, durable writes, acks and streams of bytes cost on this machine.
-    Floor,
+    Floor {
+        /// In their place: long runs of records that are written twice, as a node does, and once.
+        #[arg(long)]
+        runs: bool,
+    },
     /// The hosts that a node can run on, side by side: floors, acks, throughput, what a node costs, busy and idle.
     Hosts,
     /// A durable ack with one request in flight, beside the floors.
@@ -176,7 +180,7 @@ mod tests {
             ["floor --rounds 3 --seconds 0.5 --cpus 1,3-4", "--rounds 3 --seconds 0.5 --cpus 1,3-4 floor"]
         {
             let args = parse(line).unwrap();
-            assert_eq!((args.verb, args.common.rounds), (Verb::Floor, 3));
+            assert_eq!((args.verb, args.common.rounds), (Verb::Floor { runs: false }, 3));
             assert_eq!(args.common.seconds, Duration::from_millis(500));
             assert_eq!(args.common.cpus, CpuList(vec![1, 3, 4]));
         }

@@ -95,7 +95,8 @@ pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
     let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
     let ground = Ground::prepare(&common, &world.hosts)?;
     let plan = match args.verb {
-        Verb::Floor => verbs::floor::plan(&ground),
+        Verb::Floor { runs: false } => verbs::floor::plan(&ground),
+        Verb::Floor { runs: true } => verbs::floor::runs(&ground),
         Verb::Hosts => verbs::hosts::plan(&ground, &common, world.nodes()?)?,
         Verb::Ack => verbs::ack::plan(&ground, &common, world.nodes()?)?,
         Verb::Load => verbs::load::plan(&ground, &common, world.nodes()?)?,

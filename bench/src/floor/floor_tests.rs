@@ -5,6 +5,7 @@ use super::disk::Disk;
 use super::host::HostFloor;
 use super::loopback::Loopback;
 use super::replicated::Replicated;
+use super::runs::{Runs, Way};
 use super::*;
 use crate::measure::Part;
 use flumen_io::glommio_host::{DsyncMethod, GlommioConfig, GlommioMachine};
@@ -54,6 +55,16 @@ fn the_raw_disk_brings_latencies_and_bytes() {
     for disk in [Disk::small_writes, Disk::writes, Disk::deep_writes, Disk::reads] {
         brings_latencies(disk(&stage));
     }
+}
+
+#[test]
+fn runs_bring_bytes_in_every_way_and_leave_no_file() {
+    let (_dir, stage) = stage();
+    for way in [Way::Twice, Way::Fresh, Way::Reserved, Way::Recycled] {
+        let sample = Runs::new(&stage, way, 256 << 10, 8).run(SHORT).unwrap();
+        assert!(sample.bytes >= FileSizes::TINY.large && sample.elapsed >= SHORT, "{way:?}");
+    }
+    assert_eq!(std::fs::read_dir(stage.path()).unwrap().count(), 2);
 }
 
 #[test]

@@ -10,6 +10,7 @@ pub mod host;
 pub mod host_server;
 pub mod loopback;
 pub mod replicated;
+pub mod runs;
 pub mod scratch;
 pub mod stage;
 

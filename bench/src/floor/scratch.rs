@@ -87,6 +87,11 @@ pub fn open_durable(path: &Path) -> Result<File> {
     direct(path, false, libc::O_DSYNC).map_err(|e| failed(format!("cannot open {}", path.display()), e))
 }
 
+/// Makes a file for direct writes, of which each may be durable.
+pub fn create_direct(path: &Path, is_durable: bool) -> std::io::Result<File> {
+    direct(path, true, if is_durable { libc::O_DSYNC } else { 0 })
+}
+
 /// Opens a written file for direct reads.
 pub fn open_read(path: &Path) -> Result<File> {
     direct(path, false, 0).map_err(|e| failed(format!("cannot open {}", path.display()), e))

@@ -1,11 +1,14 @@
-//! `bench floor`: the raw machine, the blocking floor, the host's floor with one and with many in flight. No limit
-//! is claimed: floors are what others are measured by.
+//! `bench floor`: the raw machine, the blocking floor, the host's floor with one and with many in flight. Floors
+//! are what others are measured by, and claim nothing but whether writing records once would pay on this disk.
 
 use crate::floor::blocking::Blocking;
 use crate::floor::disk::Disk;
 use crate::floor::host::HostFloor;
 use crate::floor::loopback::Loopback;
+use crate::floor::runs::{Runs, Way};
+use crate::limit::{Base, Limit};
 use crate::measure::Part;
+use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
 
 /// The parts that every other verb measures beside its own: the two floors.
@@ -42,4 +45,27 @@ pub fn plan(ground: &Ground) -> Plan {
         host_floor: "host_floor".to_owned(),
         limits: Vec::new(),
     }
+}
+
+/// The plan of `bench floor --runs`.
+pub fn runs(ground: &Ground) -> Plan {
+    const WORTH_IT: f64 = 1.5;
+    let mut parts = floors(ground);
+    for (bytes, partitions) in [(256 << 10, 1), (256 << 10, 8), (1 << 20, 1), (1 << 20, 8)] {
+        for way in [Way::Twice, Way::Fresh, Way::Reserved, Way::Recycled] {
+            parts.push(Box::new(Runs::new(&ground.stage, way, bytes, partitions)));
+        }
+    }
+    let gains = |(once, twice)| Limit::at_least(once, Figure::Bytes, WORTH_IT, vec![Base::Part(twice)]);
+    let pairs = [
+        ("reserved_256k_x1", "twice_256k_x1"),
+        ("recycled_256k_x1", "twice_256k_x1"),
+        ("reserved_256k_x8", "twice_256k_x8"),
+        ("recycled_256k_x8", "twice_256k_x8"),
+        ("reserved_1024k_x1", "twice_1024k_x1"),
+        ("recycled_1024k_x1", "twice_1024k_x1"),
+        ("reserved_1024k_x8", "twice_1024k_x8"),
+        ("recycled_1024k_x8", "twice_1024k_x8"),
+    ];
+    Plan { parts, limits: pairs.map(gains).into(), ..plan(ground) }
 }

@@ -1,0 +1,141 @@
+//! Long runs of records on the raw disk, made durable in two ways: twice, in a journal and soon after in a segment, as a node does;
+//! or once, in the segment, with a block in the journal that refers to it. It says what writing once could gain on a disk.
+
+use super::aligned::Aligned;
+use super::scratch::{Ring, create_direct, open_durable};
+use super::stage::{Stage, on_cpu};
+use crate::fault::failed;
+use crate::measure::{Part, Sample};
+use crate::sys;
+use flumen_model::error::Result;
+use flumen_model::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How a run becomes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// In the journal; the segments have space reserved, and are flushed in the end.
+    Twice,
+    /// Once, in a file that grows.
+    Fresh,
+    /// Once, in space that is reserved.
+    Reserved,
+    /// Once, in blocks that were written before.
+    Recycled,
+}
+
+/// See the head of this file.
+pub struct Runs {
+    stage: Arc<Stage>,
+    name: String,
+    about: String,
+    way: Way,
+    run_bytes: usize,
+    partitions: usize,
+}
+
+impl Runs {
+    /// Runs of one size for so many partitions at once; named as `recycled_1024k_x8`.
+    pub fn new(stage: &Arc<Stage>, way: Way, run_bytes: usize, partitions: usize) -> Runs {
+        let (kib, how) = (run_bytes >> 10, format!("{way:?}").to_lowercase());
+        let goes = match way {
+            Way::Twice => "durable in a journal, and again into reserved segments".to_owned(),
+            _ => format!("durable in {how} segments, and 4 KiB for each in a journal"),
+        };
+        let (name, about) = (
+            format!("{how}_{kib}k_x{partitions}"),
+            format!("runs of {kib} KiB, {partitions} at a time: {goes}"),
+        );
+        Runs { stage: stage.clone(), name, about, way, run_bytes, partitions }
+    }
+
+    /// Bytes of each partition in one pass.
+    fn share(&self) -> u64 {
+        self.stage.sizes.large / self.partitions as u64
+    }
+
+    /// A partition's segment, and where it begins in the file. A new one has no name, and goes when it is closed.
+    fn segment(&self, partition: usize) -> Result<(File, u64)> {
+        if self.way == Way::Recycled {
+            return Ok((open_durable(self.stage.large())?, self.share() * partition as u64));
+        }
+        let path = self.stage.path().join("segment");
+        let at = |error| failed(format!("cannot make {}", path.display()), error);
+        let file = create_direct(&path, self.way != Way::Twice).map_err(at)?;
+        std::fs::remove_file(&path).map_err(at)?;
+        if self.way != Way::Fresh {
+            sys::allocate(&file, 0, self.share()).map_err(at)?;
+        }
+        file.sync_all().map_err(at)?;
+        Ok((file, 0))
+    }
+
+    /// Writes one partition's share; where it is written once, each run with its block in the journal.
+    fn write_segment(&self, (file, start): &(File, u64), journal: &File, run: &Aligned) -> io::Result<()> {
+        let mut ring = Ring::new(self.stage.sizes.small);
+        for at in (0..self.share()).step_by(self.run_bytes) {
+            file.write_all_at(&run.bytes()[..self.run_bytes], start + at)?;
+            if self.way != Way::Twice {
+                journal.write_all_at(&run.bytes()[..BLOCK_BYTES], ring.take(BLOCK_BYTES as u64))?;
+            }
+        }
+        file.sync_data()
+    }
+
+    /// Writes all shares to the journal, as much at once as has gathered.
+    fn write_journal(&self, journal: &File, run: &Aligned) -> io::Result<()> {
+        let group = (self.run_bytes * self.partitions).min(WRITE_GROUP_BYTES_MAX);
+        (0..self.stage.sizes.large)
+            .step_by(group)
+            .try_for_each(|at| journal.write_all_at(&run.bytes()[..group], at))
+    }
+
+    /// How long it takes to write the stage's large file's worth.
+    fn pass(&self, run: &Aligned) -> Result<Duration> {
+        let (stage, is_twice) = (&self.stage, self.way == Way::Twice);
+        let journal = &open_durable(if is_twice { stage.large() } else { stage.small() })?;
+        let segments =
+            (0..self.partitions).map(|partition| self.segment(partition)).collect::<Result<Vec<_>>>()?;
+        let (began, at) = (Instant::now(), |error| failed("the disk failed", error));
+        std::thread::scope(|scope| {
+            let write = |segment| {
+                on_cpu(scope, stage.pins.server, move || {
+                    self.write_segment(segment, journal, run).map_err(at)
+                })
+            };
+            let mut writers: Vec<_> = segments.iter().map(write).collect();
+            writers.extend(is_twice.then(|| {
+                on_cpu(scope, stage.pins.server, move || self.write_journal(journal, run).map_err(at))
+            }));
+            writers
+                .into_iter()
+                .try_for_each(|writer| writer.join().expect("a panic of a writer ends the run"))
+        })?;
+        Ok(began.elapsed())
+    }
+}
+
+impl Part for Runs {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn about(&self) -> &str {
+        &self.about
+    }
+
+    fn run(&mut self, length: Duration) -> Result<Sample> {
+        self.stage.counted(&[], || {
+            let (run, mut sample) = (Aligned::noise(WRITE_GROUP_BYTES_MAX), Sample::default());
+            while sample.elapsed < length {
+                sample.elapsed += self.pass(&run)?;
+                sample.bytes += self.stage.sizes.large;
+            }
+            Ok(Sample { records: sample.bytes / self.run_bytes as u64, ..sample })
+        })
+    }
+}
