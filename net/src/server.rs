@@ -169,6 +169,7 @@ pub(crate) fn status_json<H: Host>(shard: &Shard<H>) -> String {
         "segments_deleted": stats.segments_deleted,
         "cached_bytes": stats.cached_bytes,
         "full": log.is_full(),
+        "batch_bytes_max": shard.limits().batch_bytes_max,
     });
     let cluster = crate::standing::of_shard(shard);
     if !cluster.is_null() {

@@ -51,6 +51,25 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(&self.line))
     }
 
+    /// Looks at the first bytes, beyond the end of a short first line. Without a mark, every other one is zero.
+    pub(crate) fn refuse_utf_16(&mut self) -> Result<()> {
+        // A failure comes again with the first line.
+        let head = self.reader.fill_buf().unwrap_or_default();
+        let head = &head[..head.len().min(6)];
+        let are_all = |is_so: fn(&[u8]) -> bool| head.len() >= 4 && head.chunks(2).all(is_so);
+        if matches!(head, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+            || are_all(|pair| matches!(pair, [1..=255, 0]))
+            || are_all(|pair| matches!(pair, [0, 1..=255]))
+        {
+            let message = format!(
+                "{} is UTF-16: convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw",
+                self.name
+            );
+            return Err(Error::new(Code::InvalidRequest, message));
+        }
+        Ok(())
+    }
+
     /// The number of the line read last, from 1.
     pub(crate) fn number(&self) -> u64 {
         self.number
@@ -79,19 +98,7 @@ impl<R: Read> Lines<io::BufReader<R>> {
 }
 
 /// A line without what an editor has put around it, and what that was.
-pub(crate) fn as_text(line: &[u8], is_first: bool) -> Result<(&[u8], Option<&'static str>)> {
-    if is_first
-        && matches!(
-            line,
-            [0xff, 0xfe, ..]
-                | [0xfe, 0xff, ..]
-                | [b' '..=b'~', 0, b' '..=b'~', 0, b' '..=b'~', 0, ..]
-                | [0, b' '..=b'~', 0, b' '..=b'~', 0, b' '..=b'~', ..]
-        )
-    {
-        let message = "it is UTF-16: convert it (iconv -f UTF-16 -t UTF-8), or keep its bytes with --raw";
-        return Err(Error::new(Code::InvalidRequest, message));
-    }
+pub(crate) fn as_text(line: &[u8], is_first: bool) -> (&[u8], Option<&'static str>) {
     let unmarked = line.strip_prefix("\u{feff}".as_bytes()).filter(|_| is_first);
     let bare = unmarked.unwrap_or(line).strip_suffix(b"\r");
     let lost = match (unmarked, bare) {
@@ -100,7 +107,7 @@ pub(crate) fn as_text(line: &[u8], is_first: bool) -> Result<(&[u8], Option<&'st
         (None, Some(_)) => Some("a carriage return"),
         (Some(_), Some(_)) => Some("a byte order mark and a carriage return"),
     };
-    Ok((bare.or(unmarked).unwrap_or(line), lost))
+    (bare.or(unmarked).unwrap_or(line), lost)
 }
 
 /// Key and value of a line: the key stands before the first `separator`. Without one in the line, it is all value.

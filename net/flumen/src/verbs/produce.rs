@@ -3,14 +3,16 @@
 
 use super::ask::{Ask, settings};
 use super::lines::{Lines, as_text, split};
+use super::status;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::print::{self, Form, progress, units};
 use flumen_client::blocking::{Client, Producer};
-use flumen_client::{NewRecord, ProducerSettings, Servers};
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{Code, Error, Result};
+use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
+use flumen_model::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::{Code, Error, Result, ShardId};
+use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::fs::File;
@@ -22,6 +24,8 @@ use std::time::{Duration, Instant};
 const READ_BYTES: usize = 256 * 1024;
 /// How often fates are collected and the bar is drawn.
 const LOOK_EVERY_LINES: u64 = 1024;
+/// The most that the two lengths of a header take.
+const HEADER_LENGTHS_BYTES: usize = 10;
 
 /// What was written.
 #[derive(Serialize)]
@@ -90,20 +94,19 @@ struct Writing {
 impl Writing {
     fn open(args: &ProduceArgs, servers: &Servers) -> Result<Writing> {
         // Tells a wrong name at once, instead of after the first line.
-        let topic = Ask::connect(servers)?.topic(&args.topic)?;
+        let mut ask = Ask::connect(servers)?;
+        let topic = ask.topic(&args.topic)?;
         if let Some(number) = args.partition {
             Ask::partition(&topic, number)?;
         }
         let client = Client::of_servers(servers.clone(), settings());
-        let set = topic
-            .settings
-            .iter()
-            .find(|(key, _)| key == "max.message.bytes")
-            .and_then(|(_, bytes)| bytes.parse().ok());
-        let sure_bytes = set.unwrap_or(usize::MAX).min(ORDINARY_BATCH_BYTES_MAX) / 2;
+        let sure_bytes = batch_bytes_max(&mut ask, &topic)? / 2;
         let usual = producer_settings(args);
         let producer =
             client.producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(sure_bytes), ..usual })?;
+        let header_bytes = |header: &Header| {
+            HEADER_LENGTHS_BYTES + header.key.len() + header.value.as_ref().map_or(0, |value| value.len())
+        };
         let pattern = NewRecord {
             partition: args.partition,
             key: args.key.clone().map(Into::into),
@@ -115,7 +118,7 @@ impl Writing {
             producer,
             pattern,
             separator,
-            sure_bytes,
+            sure_bytes: sure_bytes.saturating_sub(args.header.iter().map(header_bytes).sum()),
             sent: 0,
             sent_bytes: 0,
             skipped: 0,
@@ -144,10 +147,12 @@ impl Writing {
     /// Sends the next line, if there is one.
     fn send_next(&mut self, input: &mut Input, args: &ProduceArgs) -> Result<bool> {
         let is_first = input.lines.number() == 0;
+        if is_first && !args.raw {
+            input.lines.refuse_utf_16()?;
+        }
         let Some(line) = input.lines.next()? else { return Ok(false) };
-        let text = if args.raw { Ok((line, None)) } else { as_text(line, is_first) };
-        let sent = text.and_then(|(line, lost)| self.send(line, args).map(|()| lost));
-        let lost = sent
+        let (line, lost) = if args.raw { (line, None) } else { as_text(line, is_first) };
+        self.send(line, args)
             .map_err(|error| Error::new(error.code, format!("{}: {}", input.lines.place(), error.message)))?;
         if let Some(lost) = lost.filter(|_| !std::mem::replace(&mut input.has_lost, true)) {
             print::note(&format!(
@@ -202,6 +207,16 @@ impl Writing {
             }
         }
     }
+}
+
+/// The largest batch that a topic takes: its own limit, else its node's. A node of an earlier release does not tell that.
+fn batch_bytes_max(ask: &mut Ask, topic: &TopicMetadata) -> Result<usize> {
+    let own = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
+    let bytes = match own {
+        Some((_, bytes)) => bytes.parse().ok(),
+        None => status::of_shard(ask, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
+    };
+    Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
 }
 
 fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
