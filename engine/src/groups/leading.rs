@@ -55,7 +55,8 @@ impl<H: Host> Shard<H> {
     async fn run_groups(self: Rc<Self>) {
         let Some(control) = self.control() else { return };
         let desk = &control.desk;
-        let mut expire_at = self.host.now().plus(EXPIRE_EVERY);
+        let began = self.host.now();
+        let mut expire_at = began.plus(EXPIRE_EVERY);
         while !self.closing.get() {
             let news = select2(desk.earlier.notified(), control.positions.turned.notified());
             let Some(term) = control.positions.serving_term() else {
@@ -75,7 +76,7 @@ impl<H: Host> Shard<H> {
             self.forget_deleted(control);
             if expire_at <= self.host.now() {
                 expire_at = self.host.now().plus(EXPIRE_EVERY);
-                self.expire_groups(control).await;
+                self.expire_groups(control, self.host.now().since(began)).await;
             }
             let wake = desk.coordinator.borrow().next_wake();
             let until = wake.map_or(expire_at, |wake| wake.min(expire_at));
@@ -128,7 +129,10 @@ impl<H: Host> Shard<H> {
     }
 
     /// Forgets groups that nobody has used for so long, and what groups have committed in topics that they read no more.
-    async fn expire_groups(&self, control: &Control<H>) {
+    async fn expire_groups(&self, control: &Control<H>, uptime: Duration) {
+        // Nobody could use a group while its node was off, or lay in a backup.
+        let retention_ms = self.limits.group_retention_ms;
+        let unused_ms = if uptime < Duration::from_millis(retention_ms) { u64::MAX } else { retention_ms };
         let all = control.positions.with(Positions::clone);
         let mut looked = 0;
         for (name, subscription) in all.subscriptions() {
@@ -137,7 +141,7 @@ impl<H: Host> Shard<H> {
                 looked = 0;
                 self.host.yield_now().await;
             }
-            for command in self.expired(control, name) {
+            for command in self.expired(control, name, unused_ms) {
                 tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
                 // Whatever is refused now is found again next time.
                 drop(self.propose_position(&command));
@@ -146,8 +150,8 @@ impl<H: Host> Shard<H> {
     }
 
     /// What is to be forgotten of a group as it is now.
-    fn expired(&self, control: &Control<H>, name: &SubscriptionName) -> Vec<Command> {
-        let (now, unused_ms) = (self.moment().wall, self.limits.group_retention_ms);
+    fn expired(&self, control: &Control<H>, name: &SubscriptionName, unused_ms: u64) -> Vec<Command> {
+        let now = self.moment().wall;
         if control.desk.is_busy(name) {
             return Vec::new();
         }

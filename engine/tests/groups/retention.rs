@@ -87,7 +87,7 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
 }
 
 #[test]
-fn restarts_do_not_begin_the_time_anew() {
+fn the_time_counts_from_the_start_of_the_node_at_the_earliest() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |host| async move {
         let [first, _] = start(&host).await;
@@ -99,11 +99,11 @@ fn restarts_do_not_begin_the_time_anew() {
     for round in 0..5 {
         run(MemMachine::new(world.clone(), 2 + round), move |host| async move {
             let [first, _] = start(&host).await;
-            let kept = if round < 3 { set(&["a group/1", "simple"]) } else { BTreeSet::new() };
-            // The member's session ends in the first round; 200 seconds later, or so, its group does.
-            host.sleep(seconds(70)).await;
-            if round != 2 {
-                assert_eq!(names(&first), kept, "round {round}");
+            host.sleep(seconds(150)).await;
+            assert_eq!(names(&first), set(&["a group/1", "simple"]), "round {round}");
+            if round == 4 {
+                host.sleep(seconds(100)).await;
+                assert_eq!(names(&first), BTreeSet::new());
             }
         });
         world.crash(round);

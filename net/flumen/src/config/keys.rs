@@ -256,7 +256,7 @@ fn limits() -> Vec<Key> {
             "The longest one; Kafka's group.max.session.timeout.ms."),
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
-             commit when it never had members; Kafka's offsets.retention.minutes."),
+             commit when it never had members, and after the node's start; Kafka's offsets.retention.minutes."),
         key!("limits" "fill_bytes_per_second", Size, limits.fill_bytes_per_second,
             "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
         key!("limits" "moving_bytes_max", Size, limits.moving_bytes_max,
