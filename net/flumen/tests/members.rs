@@ -161,3 +161,31 @@ fn an_address_where_nobody_listens_is_a_trouble_and_fails_a_ping() {
     until("it says so", || next(&mut subscriber).is_none() && subscriber.trouble().is_some());
     assert_ne!(Settings::default().seed, Settings::default().seed);
 }
+
+#[test]
+fn a_blocking_member_keeps_its_partitions_at_more_than_half_a_session_a_record() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    produce(&node, 1, 3);
+    let mut slow = member(&node, false);
+    until("it reads", || next(&mut slow) == Some(1));
+    for wanted in [2, 3] {
+        std::thread::sleep(Duration::from_secs(32));
+        assert_eq!(next(&mut slow), Some(wanted));
+    }
+    slow.commit().unwrap();
+    assert_eq!(node.json(&["group", "describe", "g"])["lag_records"], 0);
+}
+
+#[test]
+fn a_client_logs_once_that_it_waits_for_a_node() {
+    let (directory, node) = node();
+    let (address, log) = (node.addr.to_string(), directory.path().join("log"));
+    tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap()).init();
+    let mut waiting = member(&node, false);
+    node.kill();
+    assert_eq!(waiting.next(Some(Duration::from_secs(1))).unwrap(), None);
+    let log = std::fs::read_to_string(log).unwrap();
+    let own = log.lines().filter(|line| line.contains("waiting for a node") && line.contains(&address));
+    assert_eq!(own.count(), 1, "{log}");
+}

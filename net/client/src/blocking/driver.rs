@@ -82,6 +82,14 @@ impl<E: Engine> Driver<E> {
         self.run(Some(Moment::default()), |_, _| None::<()>);
     }
 
+    /// The same, but all that is here is read before the clock is looked at: an answer that has waited is not late.
+    pub(crate) fn catch_up(&mut self) {
+        while self.look() {
+            self.open_and_close(self.now());
+        }
+        self.turn();
+    }
+
     /// Reads what is already here. False when there is nothing.
     fn look(&mut self) -> bool {
         if self.sockets.is_empty() && self.openings.is_empty() {

@@ -85,21 +85,22 @@ impl RawConnection {
         for server in servers.addresses() {
             match RawConnection::connect_with(&server[..], Some(ShardId(0)), settings) {
                 Ok(connection) => return Ok((server, connection)),
-                Err(error) => last = Some((server, error)),
+                Err(error) => last = Some(error),
             }
         }
-        let (server, last) = last.expect("there is a server to ask");
-        let why = match speaks_kafka(server) {
-            true => format!(
-                "{server}: this is Kafka's port, the native one is 9644 unless the node was told otherwise"
-            ),
-            false => last.message.to_string(),
-        };
+        let last = last.expect("there is a server to ask");
         let is_one = servers.addresses().len() == 1;
-        Err(Error::new(
-            last.code,
-            if is_one { why } else { format!("none of {servers} answers; the last: {why}") },
-        ))
+        let message = match servers.addresses().iter().find(|server| speaks_kafka(server)) {
+            Some(kafka) => {
+                let none = if is_one { String::new() } else { format!("none of {servers} answers; ") };
+                format!(
+                    "{none}{kafka}: this is Kafka's port, the native one is 9644 unless the node was told otherwise"
+                )
+            }
+            None if is_one => last.message.to_string(),
+            None => format!("none of {servers} answers; the last: {}", last.message),
+        };
+        Err(Error::new(last.code, message))
     }
 
     fn greet(addr: impl ToSocketAddrs, mut core: Connection, settings: &Settings) -> Result<RawConnection> {

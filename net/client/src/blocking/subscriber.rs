@@ -4,7 +4,8 @@ use crate::blocking::driver::Driver;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
 use crate::servers::Servers;
-use flumen_model::{Error, Offset, PartitionNumber, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ impl Subscriber {
     pub fn next(&mut self, wait: Option<Duration>) -> Result<Option<Record>> {
         let now = self.driver.now();
         if self.driver.engine().is_due(now) {
-            self.driver.turn();
+            self.keep_alive();
         }
         let read = match self.driver.engine().next_read(now) {
             Some(read) => {
@@ -57,14 +58,31 @@ impl Subscriber {
         }
     }
 
+    /// Looks after the connections, and a member's heartbeat, without taking a record: for who is long at work on one.
+    pub fn keep_alive(&mut self) {
+        self.driver.catch_up();
+    }
+
     /// Makes the node keep how far this subscription has read, under its name.
     pub fn commit(&mut self) -> Result<()> {
+        self.commit_before(&[], None)
+    }
+
+    /// The same, but no position goes beyond a record that is `undone`. After the `wait` it ends with [`Code::Timeout`], and the
+    /// commit goes on during later calls.
+    pub fn commit_before(&mut self, undone: &[Record], wait: Option<Duration>) -> Result<()> {
         let now = self.driver.now();
-        let Some(call) = self.driver.engine().commit(now)? else { return Ok(()) };
-        let ended = self.driver.run(None, |engine, _| {
+        let Some(call) = self.driver.engine().commit_before(undone, now)? else { return Ok(()) };
+        self.keep_alive();
+        let ended = self.driver.run(wait.map(|wait| now.plus(wait)), |engine, _| {
             std::iter::from_fn(|| engine.next_committed()).find(|(ended, _)| *ended == call)
         });
-        ended.expect("without a limit the wait ends with an answer: calls have deadlines").1
+        ended.ok_or_else(|| Error::new(Code::Timeout, "the positions are not kept yet: commit again"))?.1
+    }
+
+    /// The offsets that went away before they were read, since this was last asked.
+    pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
+        self.driver.engine().take_gaps()
     }
 
     /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.

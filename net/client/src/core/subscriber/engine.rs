@@ -21,6 +21,7 @@ use committing::Commits;
 use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::*;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// What a reader gets.
@@ -135,6 +136,12 @@ impl SubscriberEngine {
         self.parts.iter().filter_map(position).collect()
     }
 
+    /// The offsets that went away before they were read, since this was last asked.
+    pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
+        let gap = |part: &mut Part| part.gone.take().map(|gone| (part.topic.clone(), part.number, gone));
+        self.parts.iter_mut().filter_map(gap).collect()
+    }
+
     /// Whether [`SubscriberEngine::next_read`] has something to look at.
     pub fn has_read(&self) -> bool {
         !self.records.is_empty() || !self.errors.is_empty() || !self.ready.is_empty()
@@ -150,7 +157,8 @@ impl SubscriberEngine {
             if let Some(record) = self.records.pop_front() {
                 let (id, behind) = self.reading.expect("records are some part's");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
-                self.parts[id].position = Some(position);
+                let wanted = self.parts[id].position.replace(position);
+                self.parts[id].pass(wanted, record.offset);
                 self.member.iter_mut().for_each(|member| member.has_lent = true);
                 return Some(Read::Record(record));
             }
@@ -401,11 +409,14 @@ impl SubscriberEngine {
         if self.has_unread(id) {
             return self.try_later(id, now);
         }
-        match self.settings.out_of_range {
-            OutOfRange::Earliest => self.move_to(id, Target::Of(OffsetOf::Earliest), now),
-            OutOfRange::Latest => self.move_to(id, Target::Of(OffsetOf::Latest), now),
-            OutOfRange::Error => self.end(id, error, now),
-        }
+        let of = match self.settings.out_of_range {
+            OutOfRange::Earliest => OffsetOf::Earliest,
+            OutOfRange::Latest => OffsetOf::Latest,
+            OutOfRange::Error => return self.end(id, error, now),
+        };
+        let position = self.parts[id].position;
+        self.move_to(id, Target::Of(of), now);
+        self.parts[id].overtaken = position;
     }
 
     pub(super) fn try_later(&mut self, id: PartId, now: Moment) {

@@ -89,7 +89,7 @@ impl From<Start> for Target {
 /// How a member of a group behaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
-    /// Where a partition begins of which the group has no position.
+    /// Where a topic begins in which the group has no position. Partitions that are added later are read from their start.
     pub start: Start,
     /// What to do when the wanted offset is not there.
     pub out_of_range: OutOfRange,

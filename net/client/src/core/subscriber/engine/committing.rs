@@ -4,6 +4,7 @@
 use super::{PartId, SubscriberEngine};
 use crate::core::calls::{CallId, OnLoss, Route, expired};
 use crate::core::moment::{Moment, earlier};
+use crate::record::Record;
 use bytes::Bytes;
 use flumen_model::{Code, Error, Offset, Result, ShardId};
 use flumen_wire::*;
@@ -94,6 +95,11 @@ impl SubscriberEngine {
     /// Makes the node keep all positions; none when it keeps them already. A partition that a seek has moved is kept
     /// where the seek leads. [`SubscriberEngine::next_committed`] tells the end. Step afterwards.
     pub fn commit(&mut self, now: Moment) -> Result<Option<CallId>> {
+        self.commit_before(&[], now)
+    }
+
+    /// The same, but no position goes beyond a record that is `undone`.
+    pub fn commit_before(&mut self, undone: &[Record], now: Moment) -> Result<Option<CallId>> {
         if self.settings.name.is_none() {
             let message = "a subscriber without a name has no positions to keep: name it in its settings";
             return Err(Error::new(Code::InvalidRequest, message));
@@ -105,6 +111,12 @@ impl SubscriberEngine {
                 (Some(offset), Some(_)) => positions.push((id, offset)),
                 _ => {}
             }
+        }
+        for (id, offset) in &mut positions {
+            let part = &self.parts[*id];
+            let own =
+                undone.iter().filter(|record| record.partition == part.number && record.topic == part.topic);
+            *offset = own.map(|record| record.offset).fold(*offset, Offset::min);
         }
         let is_kept = |(id, offset): &(PartId, Offset)| self.parts[*id].committed == Some(*offset);
         if self.commits.is_idle() && missing.is_empty() && positions.iter().all(is_kept) {

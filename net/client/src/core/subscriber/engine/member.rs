@@ -153,7 +153,8 @@ impl SubscriberEngine {
             _ if member.epoch == LEAVES => {}
             Ok(reply) => {
                 (member.epoch, member.sure_until) = (reply.epoch, began.plus(SESSION));
-                member.beat_at = now.plus(Duration::from_millis(reply.again_ms.into()));
+                // A blocking member reads this answer one call late, and must not lose another one before its next heartbeat.
+                member.beat_at = began.plus(Duration::from_millis(reply.again_ms.into()));
                 self.take_assigned(&reply, now);
             }
             Err(error) if matches!(error.code, Code::UnknownMember | Code::FencedMemberEpoch) => {

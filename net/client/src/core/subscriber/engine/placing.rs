@@ -71,12 +71,18 @@ impl SubscriberEngine {
         let part = &mut self.parts[id];
         let (_, group) = part.home.expect("a routed part has a home");
         if part.target == Target::Kept {
+            let siblings =
+                self.session.routes().known(&part.topic).map_or(&[][..], |topic| &topic.partitions);
             part.target = match (&self.settings.name, &self.kept) {
                 (None, _) => self.settings.start.into(),
                 (Some(_), Some(kept)) => match kept.get(&group) {
                     Some(offset) => {
                         part.committed = Some(*offset);
                         Target::Offset(*offset)
+                    }
+                    // The topic has grown since the group began: all of this partition is news to it.
+                    None if self.member.is_some() && siblings.iter().any(|one| kept.contains_key(one)) => {
+                        Target::Of(OffsetOf::Earliest)
                     }
                     None => self.settings.start.into(),
                 },
