@@ -116,7 +116,8 @@ impl<H: Host> Connection<H> {
         if note.is_there {
             drop(self.shard.host().spawn(self.clone().stay_reader(note.clone())));
         }
-        Ok(ReadersReply { members: self.members(note.subscription).await?, readers })
+        let members = self.members(note.subscription).await?;
+        Ok(ReadersReply { is_group: members.is_some(), members: members.unwrap_or_default(), readers })
     }
 
     async fn stay_reader(self: Rc<Self>, mut note: NoteReader) {
@@ -129,19 +130,20 @@ impl<H: Host> Connection<H> {
         }
     }
 
-    async fn members(&self, name: String) -> Result<Vec<(String, String)>> {
+    /// None of a name that never had any.
+    async fn members(&self, name: String) -> Result<Option<Vec<(String, String)>>> {
         let groups = vec![name];
         let told = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
         if let Ok(group) =
             only(self.router.ask_groups(DescribeConsumerGroups { groups: groups.clone() }).await?)
         {
-            return Ok(group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect());
+            return Ok(Some(
+                group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect(),
+            ));
         }
         let classic = only(self.router.ask_groups(DescribeGroups { groups }).await?);
+        let classic = classic.ok().filter(|group| !group.protocol_type.is_empty());
         Ok(classic
-            .iter()
-            .flat_map(|group| &group.members)
-            .map(|one| told(&one.client_id, &one.client_host))
-            .collect())
+            .map(|group| group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect()))
     }
 }

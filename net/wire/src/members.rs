@@ -63,6 +63,8 @@ message! {
         members: Vec<(String, String)>,
         /// Other connections that read under it, and are no members.
         readers: u32,
+        /// Whether members have read under the name: they read all partitions of their topics.
+        is_group: bool,
     }
     /// Asks for a piece of a group's state or of its records.
     struct CopyRequest {

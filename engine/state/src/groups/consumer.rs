@@ -397,6 +397,10 @@ impl ConsumerGroup {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
+        if epoch < 0 && id.is_empty() {
+            let message = "the group has members, and only they commit its positions: stop them, or join";
+            return Err(Error::new(Code::UnknownMember, message));
+        }
         let member = self.members.get_mut(id).ok_or_else(unknown_member)?;
         let may = |entry: &Entry| member.has_since(&(entry.topic, entry.partition), epoch);
         let is_current =

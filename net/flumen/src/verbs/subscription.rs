@@ -60,7 +60,8 @@ struct Lag {
     lag_records: u64,
     /// The age of the oldest record that is not read yet.
     lag_seconds: f64,
-    commit_time_ms: i64,
+    /// None where nothing is committed.
+    commit_time_ms: Option<i64>,
     metadata: String,
 }
 
@@ -107,11 +108,10 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         return Ok(());
     }
     let topics = ask.topics()?;
-    let names: BTreeMap<_, _> =
-        places(&topics).map(|(topic, _, partition)| (partition.group, &topic.name)).collect();
     let states = ask.describe(places(&topics).map(|(_, _, partition)| partition))?;
-    let lag = |at: &CommittedPosition| {
-        states.get(&at.group).map_or(0, |state| unread(at.offset, state.log_start, state.high_watermark).1)
+    let lag = |group: GroupId, at: Option<&CommittedPosition>| {
+        let offset = at.map(|at| at.offset).unwrap_or_default();
+        states.get(&group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
     };
     let mut table = Table::new(&[
         ("NAME", Side::Left),
@@ -121,11 +121,11 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         ("TOPICS", Side::Left),
     ]);
     for name in &list.subscriptions {
-        let (positions, ReadersReply { members, readers }) =
+        let (positions, ReadersReply { members, readers, is_group }) =
             (positions(ask, name)?.unwrap_or_default(), readers(ask, name)?);
-        let topics: BTreeSet<String> =
-            positions.keys().filter_map(|group| names.get(group).copied().cloned()).collect();
-        let lag_records = positions.values().map(lag).sum();
+        let read = read_places(&topics, &positions, is_group);
+        let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
+        let lag_records = read.iter().map(|(_, _, one)| lag(one.group, positions.get(&one.group))).sum();
         table.row([
             name.escape_debug().to_string(),
             members.len().to_string(),
@@ -146,9 +146,9 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
 }
 
 /// Who reads under a name; nobody, as far as an earlier release knows.
-fn readers(ask: &mut Ask, name: &str) -> Result<ReadersReply> {
+pub(crate) fn readers(ask: &mut Ask, name: &str) -> Result<ReadersReply> {
     let told = ask.if_newest(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
-    Ok(told.unwrap_or(ReadersReply { members: Vec::new(), readers: 0 }))
+    Ok(told.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
 }
 
 /// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
@@ -201,15 +201,14 @@ fn known(ask: &mut Ask, name: &str) -> Result<BTreeMap<GroupId, CommittedPositio
 fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
     let positions = known(ask, name)?;
     let topics = ask.topics()?;
-    let read: Vec<(&TopicMetadata, usize, &PartitionMetadata)> =
-        places(&topics).filter(|(_, _, partition)| positions.contains_key(&partition.group)).collect();
+    let ReadersReply { members, readers, is_group } = readers(ask, name)?;
+    let read = read_places(&topics, &positions, is_group);
     let states = ask.describe(read.iter().map(|(_, _, partition)| *partition))?;
     let mut lags = Vec::with_capacity(read.len());
     for (topic, number, partition) in read {
         let Some(state) = states.get(&partition.group) else { continue };
-        lags.push(lag(ask, &topic.name, number as u32, partition, state, &positions[&partition.group])?);
+        lags.push(lag(ask, &topic.name, number as u32, partition, state, positions.get(&partition.group))?);
     }
-    let ReadersReply { members, readers } = readers(ask, name)?;
     let described = Described {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
@@ -228,27 +227,46 @@ fn places(topics: &[TopicMetadata]) -> impl Iterator<Item = (&TopicMetadata, usi
     })
 }
 
+/// Whether there is a position in any partition of a topic.
+pub(crate) fn reads(positions: &BTreeMap<GroupId, CommittedPosition>, topic: &TopicMetadata) -> bool {
+    topic.partitions.iter().any(|partition| positions.contains_key(&partition.group))
+}
+
+/// A group reads all partitions of its topics, those too that are newer than its positions. A subscription may have chosen some.
+fn read_places<'a>(
+    topics: &'a [TopicMetadata],
+    positions: &BTreeMap<GroupId, CommittedPosition>,
+    is_group: bool,
+) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
+    let all = topics
+        .iter()
+        .filter(|topic| reads(positions, topic))
+        .flat_map(|topic| places(std::slice::from_ref(topic)));
+    all.filter(|(_, _, partition)| is_group || positions.contains_key(&partition.group)).collect()
+}
+
 fn lag(
     ask: &mut Ask,
     topic: &str,
     number: u32,
     partition: &PartitionMetadata,
     state: &GroupDescription,
-    position: &CommittedPosition,
+    position: Option<&CommittedPosition>,
 ) -> Result<Lag> {
-    let (next, lag_records) = unread(position.offset, state.log_start, state.high_watermark);
+    let offset = position.map_or(state.log_start, |position| position.offset);
+    let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
     let waiting = if lag_records > 0 { time_of(ask, partition, next)? } else { None };
     let age = waiting.map_or(0, |time| now().0.saturating_sub(time.0).max(0));
     Ok(Lag {
         topic: topic.to_owned(),
         partition: number,
-        offset: position.offset.0,
+        offset: offset.0,
         log_start: state.log_start.0,
         high_watermark: state.high_watermark.0,
         lag_records,
         lag_seconds: age as f64 / 1000.0,
-        commit_time_ms: position.commit_time.0,
-        metadata: position.metadata.clone(),
+        commit_time_ms: position.map(|position| position.commit_time.0),
+        metadata: position.map(|position| position.metadata.clone()).unwrap_or_default(),
     })
 }
 
@@ -287,7 +305,7 @@ impl Described {
                 lag.high_watermark.to_string(),
                 units::count(lag.lag_records),
                 behind(lag.lag_records, lag.lag_seconds),
-                units::time(UnixMillis(lag.commit_time_ms)),
+                lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
         let lag = units::counted(self.lag_records, "record");

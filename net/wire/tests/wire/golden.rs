@@ -116,7 +116,7 @@ pub(crate) const REPLIES: &[(FrameKind, &str)] = &[
         "0000 03000000 09000000 01000000 01000000 74 00000000000000000000000000000000 01000000 02000000",
     ),
     (FrameKind::CommitAsMember, "0000"),
-    (FrameKind::Readers, "0000 01000000 01000000 74 01000000 74 02000000"),
+    (FrameKind::Readers, "0000 01000000 01000000 74 01000000 74 02000000 01"),
     (FrameKind::Copy, "0000 0100000000000000 0200000000000000 0400000000000000 01000000 74"),
 ];
 
@@ -453,7 +453,7 @@ fn orders_to_a_cluster_are_golden() {
     check(CommitAsMemberRequest { subscription: t(), member: t(), epoch: 3, positions: vec![] }, Empty);
     check(
         ReadersRequest { subscription: t(), is_reader: true },
-        ReadersReply { members: vec![(t(), t())], readers: 2 },
+        ReadersReply { members: vec![(t(), t())], readers: 2, is_group: true },
     );
     check(
         CopyRequest { group: GroupId(16), from: None, to: Offset(2), position: 3 },
