@@ -1,11 +1,12 @@
-//! `flumen consume`: records as lines, until interrupted, or to the end, or so many. A named subscription's positions
-//! are kept as its records are printed, never before.
+//! `flumen consume`: records as lines, until interrupted, or to the end, or so many. The positions of a group or a
+//! named subscription are kept as its records are written, never before.
 
 mod bounds;
+mod output;
 
 use super::ask::{Ask, settings};
 use super::format::Format;
-use super::keeper::{Keeper, Positions};
+use super::keeper::{Keeper, Positions, patience};
 use super::subscription;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::Position;
@@ -17,7 +18,9 @@ use flumen_client::blocking::{Client, Subscriber};
 use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
 use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
 use flumen_wire::{PartitionMetadata, TopicMetadata};
-use std::io::{self, BufWriter, Write};
+use output::Output;
+use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -25,10 +28,10 @@ use std::time::{Duration, Instant};
 const WAIT: Duration = Duration::from_millis(100);
 /// How often positions are kept: what is printed twice after a crash is at most what was printed in this time.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
+/// A member's commit is waited for so long before the signals are looked at.
+const COMMIT_WAIT: Duration = Duration::from_secs(1);
 /// With an end in sight, silence for so long raises the question whether the node is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-
-const OUT_BYTES: usize = 64 * 1024;
 
 /// Why a reading ends without an error of the node.
 enum End {
@@ -39,15 +42,16 @@ enum End {
 }
 
 /// A reading under way.
-struct Reading<'a, W: Write> {
+struct Reading<'a> {
     args: &'a ConsumeArgs,
     servers: &'a Servers,
+    stop: &'a AtomicBool,
     subscriber: Subscriber,
     /// By name.
     topics: Vec<TopicMetadata>,
     format: &'a Format,
     newest: Newest,
-    out: BufWriter<W>,
+    out: Output,
     keeper: Option<Keeper>,
     /// Partitions that are not at their end yet, with it; only for `--to-end`.
     ends: Positions,
@@ -75,15 +79,17 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
         }
     }
     let Bounds { ends, starts, damage } = bounds;
+    args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, args.from))?;
     let keeper =
         args.subscription.as_ref().map(|name| Keeper::open(ask, servers, name, &topics)).transpose()?;
     let mut reading = Reading {
         args,
         servers,
+        stop: &stop,
         subscriber: subscriber(args, &topics, &starts, servers)?,
         topics,
         format: if form == Form::Json { &Format::Json } else { &args.format },
-        out: BufWriter::with_capacity(OUT_BYTES, io::stdout().lock()),
+        out: Output::new(keeper.is_none() && args.group.is_none()),
         next: keeper.as_ref().map(|keeper| keeper.kept().clone()).unwrap_or_default(),
         keeper,
         ends,
@@ -93,12 +99,13 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
         has_company: false,
         last_commit: None,
     };
-    match reading.read(&stop) {
+    match reading.read() {
         Ok(End::ReaderGone) => Ok(Exit::Ok),
         Ok(End::Done) => {
-            told(
-                reading.newest.iter().try_for_each(|record| reading.format.write(record, &mut reading.out)),
-            )?;
+            while let Some(record) = reading.newest.take_oldest()
+                && !reading.is_stopped()
+                && reading.print(record)?
+            {}
             let is_at_end = args.to_end && reading.is_at_end();
             reading.close()?;
             // What is intact was printed; a reader of the exit code must not take it for all.
@@ -110,6 +117,23 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
             Err(error)
         }
     }
+}
+
+/// Says what a member may not expect of its group.
+fn tell_joiner(ask: &mut Ask, name: &str, topics: &[TopicMetadata], from: Position) -> Result<()> {
+    if subscription::readers(ask, name)?.readers > 0 {
+        print::note(&format!(
+            "note: {name} is being read with --subscription: that reader ends, since only members may commit"
+        ));
+    }
+    let kept = subscription::positions(ask, name)?.unwrap_or_default();
+    for topic in topics.iter().filter(|topic| from == Position::End && !subscription::reads(&kept, topic)) {
+        print::note(&format!(
+            "note: group {name} has no position in {}, and begins at the end: --from start reads what is there",
+            topic.name
+        ));
+    }
+    Ok(())
 }
 
 /// The partitions to read, by number.
@@ -165,18 +189,18 @@ fn subscriber(
     Ok(subscriber)
 }
 
-impl<W: Write> Reading<'_, W> {
-    fn read(&mut self, stop: &AtomicBool) -> Result<End> {
+impl Reading<'_> {
+    fn read(&mut self) -> Result<End> {
         let mut heard = None;
         loop {
-            if stop.load(Ordering::Relaxed) || self.args.count.is_some_and(|count| self.printed >= count) {
+            if self.is_stopped() || self.args.count.is_some_and(|count| self.printed >= count) {
                 return Ok(End::Done);
             }
             let record = match self.subscriber.next(Some(Duration::ZERO))? {
                 Some(record) => Some(record),
                 None if self.args.to_end && self.is_at_end() => return Ok(End::Done),
                 // Nothing more is here: what was printed should be seen before the wait.
-                None if !self.flush_and_commit()? => return Ok(End::ReaderGone),
+                None if !self.write_while(Output::has_any)? => return Ok(End::ReaderGone),
                 None => self.subscriber.next(Some(WAIT))?,
             };
             if record.is_none() || self.cut_off {
@@ -187,13 +211,17 @@ impl<W: Write> Reading<'_, W> {
                 continue;
             };
             heard = None;
-            if !self.take(record)? || (self.is_commit_due() && !self.flush_and_commit()?) {
+            if !self.take(record)? {
                 return Ok(End::ReaderGone);
             }
             if self.args.to_end && self.ends.is_empty() {
                 return Ok(End::Done);
             }
         }
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
     }
 
     /// Nothing came for a while. Who follows a log waits for ever; who reads to its end wants to know when there is
@@ -231,16 +259,10 @@ impl<W: Write> Reading<'_, W> {
         }
     }
 
-    /// None of a partition that was added since the reading began.
-    fn group_of(&self, topic: &str, number: PartitionNumber) -> Option<GroupId> {
-        let at = self.topics.binary_search_by_key(&topic, |topic| &topic.name).ok()?;
-        Some(self.topics[at].partitions.get(number.0 as usize)?.group)
-    }
-
     fn positions(&mut self) -> Positions {
         let positions = self.subscriber.positions().into_iter();
         positions
-            .filter_map(|(topic, number, offset)| Some((self.group_of(&topic, number)?, offset)))
+            .filter_map(|(topic, number, offset)| Some((group_of(&self.topics, &topic, number)?, offset)))
             .collect()
     }
 
@@ -248,18 +270,24 @@ impl<W: Write> Reading<'_, W> {
     fn take(&mut self, record: Record) -> Result<bool> {
         // A member prints all that it gets: it would be kept as read.
         if let Some(group) =
-            self.group_of(&record.topic, record.partition).filter(|_| self.args.group.is_none())
+            group_of(&self.topics, &record.topic, record.partition).filter(|_| self.args.group.is_none())
         {
             if self.args.to_end && !self.is_before_end(group, record.offset) {
                 return Ok(true);
             }
-            Self::tell_gap(&record, self.next.insert(group, record.offset.plus(1)));
+            let expected = self.next.insert(group, record.offset.plus(1));
+            tell_gap(&record.topic, record.partition, expected.unwrap_or(record.offset)..record.offset);
             if let Some(last) = self.args.last.filter(|_| !self.args.per_partition) {
                 return self.newest.add(group, record, last).map(|()| true);
             }
         }
+        self.print(record)
+    }
+
+    fn print(&mut self, record: Record) -> Result<bool> {
         self.printed += 1;
-        told(self.format.write(&record, &mut self.out))
+        self.out.add(record, self.format);
+        self.write_while(Output::has_piece)
     }
 
     /// Whether a record is this reading's; else it is for the next one.
@@ -270,18 +298,6 @@ impl<W: Write> Reading<'_, W> {
         }
         self.next.entry(group).or_insert(offset);
         Some(offset) < end
-    }
-
-    /// Says so when records went away before they were read.
-    fn tell_gap(record: &Record, expected: Option<Offset>) {
-        if let Some(expected) = expected.filter(|expected| record.offset > *expected) {
-            print::note(&format!(
-                "note: {}/{}: offsets {expected} to {} are gone: trimmed, expired or given up",
-                record.topic,
-                record.partition,
-                record.offset.0 - 1
-            ));
-        }
     }
 
     /// Whether every partition is where it ended when the reading began.
@@ -295,24 +311,37 @@ impl<W: Write> Reading<'_, W> {
         self.ends.is_empty()
     }
 
-    fn is_commit_due(&self) -> bool {
-        (self.keeper.is_some() || self.args.group.is_some())
+    /// Writes, however slowly the output is read. Meanwhile the node hears of this reader, and how far it is. A signal ends the
+    /// wait, but not within a record. False when nobody reads any more.
+    fn write_while(&mut self, has_more: fn(&Output) -> bool) -> Result<bool> {
+        while has_more(&self.out) {
+            match self.out.write_piece(WAIT) {
+                Ok(false) if self.is_stopped() && !self.out.is_within() => break,
+                Ok(_) => self.commit_if_due()?,
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
+                Err(error) => {
+                    let message = format!("the output cannot be written: {error}; free space or redirect it");
+                    return Err(Error::new(Code::LogFailed, message));
+                }
+            }
+        }
+        self.commit_if_due().map(|()| true)
+    }
+
+    fn commit_if_due(&mut self) -> Result<()> {
+        if (self.keeper.is_some() || self.args.group.is_some())
             && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_EVERY)
-    }
-
-    /// Shows what was printed, and then lets the node keep how far that is, every now and then. False when nobody
-    /// reads any more.
-    fn flush_and_commit(&mut self) -> Result<bool> {
-        if !told(self.out.flush())? {
-            return Ok(false);
-        }
-        if self.is_commit_due() {
+            && !self.is_stopped()
+        {
             self.commit()?;
+            self.subscriber.keep_alive();
+            self.tell_connection();
         }
-        Ok(true)
+        Ok(())
     }
 
-    fn commit(&mut self) -> Result<()> {
+    /// Lets the node keep how far the output is written. False when it has not answered yet.
+    fn commit(&mut self) -> Result<bool> {
         if let Some(group) = &self.args.group {
             return self.commit_as_member(group);
         }
@@ -321,46 +350,66 @@ impl<W: Write> Reading<'_, W> {
         for (group, position) in self.positions() {
             self.next.entry(group).or_insert(position);
         }
-        self.keeper.iter_mut().try_for_each(|keeper| keeper.keep(&self.next))?;
+        let mut written = self.next.clone();
+        for record in self.out.unwritten().iter().rev() {
+            written.extend(group_of(&self.topics, &record.topic, record.partition).zip(Some(record.offset)));
+        }
+        self.keeper.iter_mut().try_for_each(|keeper| keeper.keep(&written, self.stop))?;
         // Until all have begun, it is tried again with each wait.
         if !self.next.is_empty() {
             self.last_commit = Some(Instant::now());
         }
-        Ok(())
+        Ok(true)
     }
 
-    fn commit_as_member(&mut self, name: &str) -> Result<()> {
-        match self.subscriber.commit() {
-            Err(error) if matches!(error.code, Code::UnknownMember | Code::StaleMemberEpoch) => {
+    fn commit_as_member(&mut self, name: &str) -> Result<bool> {
+        self.subscriber
+            .take_gaps()
+            .into_iter()
+            .for_each(|(topic, number, gone)| tell_gap(&topic, number, gone));
+        let kept = self.subscriber.commit_before(self.out.unwritten(), Some(COMMIT_WAIT));
+        self.last_commit = Some(Instant::now());
+        match kept.as_ref().map_err(|error| error.code) {
+            Err(Code::Timeout) => return Ok(false),
+            Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => {
                 print::note("note: the group has gone on without this member: its last records come again")
             }
-            kept => kept?,
+            _ => kept?,
         }
-        self.last_commit = Some(Instant::now());
-        if !self.ends.is_empty() {
+        if !self.ends.is_empty() && !self.is_stopped() {
             let kept = subscription::positions(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
             self.ends.retain(|group, end| kept.get(group).is_none_or(|kept| kept.offset < *end));
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// The end of the reading: all that was printed is seen and kept.
+    /// The end of the reading: all that can be written is, and that is kept.
     fn close(&mut self) -> Result<()> {
-        if told(self.out.flush())? {
-            self.commit()?;
+        let written = self.write_while(Output::has_any);
+        let began = Instant::now();
+        while !matches!(written, Ok(false)) && !self.commit()? {
+            if began.elapsed() >= patience(self.stop) {
+                let message =
+                    format!("{} has not kept the last positions: these records come again", self.servers);
+                return Err(Error::new(Code::Closed, message));
+            }
         }
-        Ok(())
+        written.map(drop)
     }
 }
 
-/// Whether a write found a reader; an error that is not the reader's going away is one.
-fn told(written: io::Result<()>) -> Result<bool> {
-    match written {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Error::new(
-            Code::LogFailed,
-            format!("the output cannot be written: {error}; free space or redirect it"),
-        )),
+/// None of a partition that was added since the reading began.
+fn group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber) -> Option<GroupId> {
+    let at = topics.binary_search_by_key(&topic, |topic| &topic.name).ok()?;
+    Some(topics[at].partitions.get(number.0 as usize)?.group)
+}
+
+/// Says so when records went away before they were read.
+fn tell_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
+    if !gone.is_empty() {
+        let (first, last) = (gone.start, gone.end.0 - 1);
+        print::note(&format!(
+            "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or given up"
+        ));
     }
 }

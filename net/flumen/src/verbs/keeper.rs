@@ -7,11 +7,15 @@ use flumen_client::Servers;
 use flumen_model::{GroupId, Kind, Offset, Result};
 use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A node that restarts is waited for so long.
-const PATIENCE: Duration = Duration::from_secs(30);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// How long a node that restarts is waited for: hardly, once a signal has asked for the end.
+pub(crate) fn patience(stop: &AtomicBool) -> Duration {
+    Duration::from_secs(if stop.load(Ordering::Relaxed) { 1 } else { 30 })
+}
 
 /// How far a reader is, by partition: the next offset to read.
 pub(crate) type Positions = BTreeMap<GroupId, Offset>;
@@ -51,7 +55,7 @@ impl Keeper {
     }
 
     /// Makes the node keep these.
-    pub(crate) fn keep(&mut self, positions: &Positions) -> Result<()> {
+    pub(crate) fn keep(&mut self, positions: &Positions, stop: &AtomicBool) -> Result<()> {
         let mut moved = positions.clone();
         moved.retain(|group, offset| self.kept.get(group) != Some(offset));
         if moved.is_empty() {
@@ -64,13 +68,13 @@ impl Keeper {
             metadata: String::new(),
         };
         let positions = moved.iter().map(position).collect();
-        self.commit(&CommitPositionsRequest { subscription: self.name.clone(), positions })?;
+        self.commit(&CommitPositionsRequest { subscription: self.name.clone(), positions }, stop)?;
         self.kept.extend(moved);
         Ok(())
     }
 
     /// Carrying a commit out twice changes nothing.
-    fn commit(&mut self, request: &CommitPositionsRequest) -> Result<()> {
+    fn commit(&mut self, request: &CommitPositionsRequest, stop: &AtomicBool) -> Result<()> {
         let began = Instant::now();
         loop {
             let asked = match &mut self.ask {
@@ -81,7 +85,8 @@ impl Keeper {
             };
             match asked {
                 Err(error)
-                    if matches!(error.kind(), Kind::Closed | Kind::Retry) && began.elapsed() < PATIENCE =>
+                    if matches!(error.kind(), Kind::Closed | Kind::Retry)
+                        && began.elapsed() < patience(stop) =>
                 {
                     self.ask = None;
                     std::thread::sleep(AGAIN_AFTER);

@@ -93,7 +93,7 @@ impl Newest {
         if self.bytes > HELD_BYTES_MAX { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.records.values().map(|(record, _)| record)
+    pub(super) fn take_oldest(&mut self) -> Option<Record> {
+        self.records.pop_first().map(|(_, (record, _))| record)
     }
 }

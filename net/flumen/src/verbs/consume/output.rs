@@ -1,0 +1,93 @@
+//! Standard output of a reading: it knows which records it has not written yet, and lets its caller go on while a pipe is full.
+
+use crate::verbs::format::Format;
+use bytes::{Buf, BufMut, BytesMut};
+use flumen_client::Record;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+const PIECE_BYTES: usize = 64 * 1024;
+/// PIPE_BUF: a pipe that has room takes so much at once, and without blocking.
+const ATOMIC_BYTES: usize = 4096;
+
+/// See the head of this file.
+pub(super) struct Output {
+    piece_bytes: usize,
+    bytes: BytesMut,
+    /// Whose these bytes are, and how many each has left.
+    records: VecDeque<Record>,
+    left_bytes: VecDeque<usize>,
+    is_within: bool,
+}
+
+impl Output {
+    /// One that `may_block` needs fewer system calls.
+    pub(super) fn new(may_block: bool) -> Output {
+        Output {
+            piece_bytes: if may_block { PIECE_BYTES } else { ATOMIC_BYTES },
+            bytes: BytesMut::new(),
+            records: VecDeque::new(),
+            left_bytes: VecDeque::new(),
+            is_within: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, record: Record, format: &Format) {
+        let before = self.bytes.len();
+        format.write(&record, &mut (&mut self.bytes).writer()).expect("memory takes every write");
+        self.left_bytes.push_back(self.bytes.len() - before);
+        self.records.push_back(record);
+    }
+
+    pub(super) fn has_any(&self) -> bool {
+        !self.records.is_empty()
+    }
+
+    pub(super) fn has_piece(&self) -> bool {
+        self.bytes.len() >= self.piece_bytes
+    }
+
+    /// Whether a record is written in part.
+    pub(super) fn is_within(&self) -> bool {
+        self.is_within
+    }
+
+    /// The records that are not written to their end.
+    pub(super) fn unwritten(&mut self) -> &[Record] {
+        self.records.make_contiguous()
+    }
+
+    /// Writes a piece, of whole records where they fit. False when there was no room in this time.
+    pub(super) fn write_piece(&mut self, wait: Duration) -> io::Result<bool> {
+        let ends = self.left_bytes.iter().scan(0, |end, bytes| {
+            *end += bytes;
+            Some(*end)
+        });
+        let end = ends.take_while(|end| *end <= self.piece_bytes).last().unwrap_or(self.piece_bytes);
+        let (out, wait) = (io::stdout(), Timespec::try_from(wait).ok());
+        let written =
+            poll(&mut [PollFd::new(&out, PollFlags::OUT)], wait.as_ref()).and_then(|ready| match ready {
+                0 => Err(Errno::AGAIN),
+                _ => rustix::io::write(&out, &self.bytes[..end]),
+            });
+        match written {
+            Ok(bytes) => self.pass(bytes),
+            Err(Errno::AGAIN | Errno::INTR) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    fn pass(&mut self, mut bytes: usize) {
+        self.bytes.advance(bytes);
+        while let Some(left) = self.left_bytes.pop_front_if(|left| *left <= bytes) {
+            bytes -= left;
+            self.records.pop_front();
+        }
+        self.left_bytes.front_mut().into_iter().for_each(|left| *left -= bytes);
+        self.is_within = bytes > 0;
+    }
+}

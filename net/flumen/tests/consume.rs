@@ -1,0 +1,135 @@
+//! `flumen consume` keeps the positions of what it has written and of nothing else, however its output and its node behave.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+mod common;
+
+use common::{Ended, Node, assert_says, collect, node, numbers, send_signal, sorted, until};
+use std::fs::File;
+use std::io::Read;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+const KEEPERS: [&str; 2] = ["--group", "--subscription"];
+
+fn spawn(node: &Node, args: &[&str]) -> Ended {
+    Ended(node.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+}
+
+/// Of the first partition; 0 while there is none.
+fn position(node: &Node, name: &str) -> u64 {
+    let described = serde_json::from_slice(&node.run(&["--json", "group", "describe", name]).stdout);
+    described.ok().and_then(|it: serde_json::Value| it["positions"][0]["offset"].as_u64()).unwrap_or(0)
+}
+
+fn lines(from: u64, to: u64) -> String {
+    (from..to).map(|number| format!("{number:09}\n")).collect()
+}
+
+/// What it has said when it ends, which it does soon.
+fn terminate(reading: &mut Ended) -> String {
+    let (began, notes) = (Instant::now(), collect(reading.0.stderr.take().unwrap()));
+    send_signal(reading.0.id(), "TERM");
+    while reading.0.try_wait().unwrap().is_none() {
+        assert!(began.elapsed() < Duration::from_secs(15), "it does not end");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    notes.join().unwrap()
+}
+
+#[test]
+fn a_member_whose_output_stands_still_for_longer_than_a_session_stays_and_prints_each_record_once() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &lines(0, 30_000));
+    let mut reading = spawn(&node, &["consume", "t", "-g", "slow", "-o", "start", "-e"]);
+    std::thread::sleep(Duration::from_secs(50));
+    assert_eq!(node.json(&["group", "list"])["details"][0]["members"], 1);
+    assert!(collect(reading.0.stdout.take().unwrap()).join().unwrap() == lines(0, 30_000));
+    assert!(reading.0.wait().unwrap().success());
+}
+
+#[test]
+fn with_a_full_pipe_exactly_the_written_records_are_kept_and_a_signal_cuts_none() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &lines(0, 30_000));
+    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+        let mut reading = spawn(&node, &["consume", "t", flag, name, "-o", "start"]);
+        until("what is in the pipe is kept", || position(&node, name) > 1000);
+        terminate(&mut reading);
+        let mut printed = String::new();
+        reading.0.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
+        assert!(printed == lines(0, position(&node, name)), "{flag}");
+        assert!(printed + &node.ok(&["consume", "t", flag, name, "-e"]) == lines(0, 30_000), "{flag}");
+    }
+}
+
+#[test]
+fn a_record_that_could_not_be_written_is_not_kept() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    let text = format!("{}\n2\n", "x".repeat(100_000));
+    node.produce(&["t"], &text);
+    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+        let args = ["consume", "t", flag, name, "-o", "start", "-e"];
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        assert_says(&node.command(&args).stdout(full).output().unwrap(), 74, "cannot be written");
+        assert!(node.ok(&args) == text, "{flag}");
+    }
+}
+
+#[test]
+fn a_signal_ends_a_reader_whose_node_is_gone_and_it_says_what_is_not_kept() {
+    for flag in KEEPERS {
+        let (_directory, node) = node();
+        node.ok(&["topic", "create", "t"]);
+        node.produce(&["t"], &lines(0, 30_000));
+        let mut reading = spawn(&node, &["consume", "t", flag, "r", "-o", "start"]);
+        let mut out = reading.0.stdout.take().unwrap();
+        out.read_exact(&mut [0; 20_000]).unwrap();
+        node.kill();
+        let _rest = collect(out);
+        std::thread::sleep(Duration::from_secs(1));
+        assert!(terminate(&mut reading).contains("error: "), "{flag}");
+    }
+}
+
+#[test]
+fn a_group_reads_partitions_that_are_newer_than_it_from_their_start_and_they_count_as_lag() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], "1\n");
+    node.ok(&["consume", "t", "-g", "g", "-o", "start", "-e"]);
+    node.ok(&["topic", "alter", "t", "-p", "2"]);
+    node.produce(&["t", "-p", "1"], &numbers(2, 4));
+    assert_eq!(node.json(&["group", "describe", "g"])["lag_records"], 3);
+    assert_eq!(node.json(&["group", "list"])["details"][0]["lag_records"], 3);
+    assert_eq!(sorted(&node.ok(&["consume", "t", "-g", "g", "-e"])), [2, 3, 4]);
+    node.ok(&["consume", "t", "--subscription", "s", "-p", "0", "-o", "start", "-e"]);
+    assert_eq!(node.json(&["group", "describe", "s"])["lag_records"], 0, "it has chosen its partition");
+}
+
+#[test]
+fn a_group_passes_no_record_without_a_word() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &numbers(1, 2));
+    assert_says(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "has no position in t");
+    node.produce(&["t"], &numbers(3, 9));
+    node.ok(&["topic", "trim", "t", "--partition", "0", "--before", "7"]);
+    assert_says(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "t/0: offsets 2 to 6 are gone");
+}
+
+#[test]
+fn a_member_that_displaces_a_subscriptions_reader_is_warned_and_the_reader_is_told_why() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    let mut reader = spawn(&node, &["consume", "t", "--subscription", "s"]);
+    until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
+    let mut member = spawn(&node, &["consume", "t", "-g", "s"]);
+    until("it has joined", || node.json(&["group", "list"])["details"][0]["members"] == 1);
+    node.produce(&["t"], "1\n");
+    let said = collect(reader.0.stderr.take().unwrap()).join().unwrap();
+    assert!(said.contains("the group has members, and only they commit"), "{said}");
+    assert!(terminate(&mut member).contains("is being read with --subscription"));
+}
