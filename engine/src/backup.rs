@@ -1,5 +1,5 @@
 //! One shard of a backup: a log without drivers, which takes images and records of groups elsewhere. Each group has one replica
-//! here, that has never voted. Wherever this is cut off, a node can start from it.
+//! here, that has never voted. Wherever this is cut off, what it had before stays readable.
 
 use crate::Records;
 use crate::metadata::{MetadataView, state_replica};
@@ -192,6 +192,15 @@ impl<H: Host> BackupShard<H> {
         }
         self.finish(&log, &image).await?;
         log.segments().expect("a partition has segments").trim(&self.host, log.log_start()).await
+    }
+
+    /// Makes durable what a partition has whose copy did not come to its end, and tells where that ends.
+    ///
+    /// # Errors
+    /// What the disk says.
+    pub async fn keep_part(&self, group: GroupId) -> Result<Offset> {
+        let log = self.log.group(group).expect("the metadata were followed");
+        self.checkpoint(&log).await.map(|()| log.high_watermark())
     }
 
     async fn make(&self, group: GroupId, (topic, number): (TopicId, PartitionNumber), replica: ReplicaId) {

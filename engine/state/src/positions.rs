@@ -5,6 +5,7 @@
 //! A subscription's name is Kafka's group id, and what a group's members share is kept here too, under the same name
 //! and in the same order as the positions: a commit stands before or behind a generation, never beside it.
 
+mod alone;
 mod command;
 mod generation;
 mod shared;

@@ -31,18 +31,19 @@ pub(crate) fn run(cli: &Cli) -> Exit {
 }
 
 fn answer(cli: &Cli) -> Result<Exit> {
-    let (servers, form) = (&cli.servers()?, Form::of(cli.json));
+    // Only verbs that ask a node mind what FLUMEN_SERVER says.
+    let (servers, form) = (|| cli.servers(), Form::of(cli.json));
     match &cli.command {
-        Command::Topic(command) => topic::run(command, servers, form)?,
-        Command::Queue(command) => return queue::run(command, servers, form),
-        Command::Subscription(command) => subscription::run(command, servers, form)?,
-        Command::Backup(args) => backup::run(args, servers, form)?,
+        Command::Topic(command) => topic::run(command, &servers()?, form)?,
+        Command::Queue(command) => return queue::run(command, &servers()?, form),
+        Command::Subscription(command) => subscription::run(command, &servers()?, form)?,
+        Command::Backup(args) => return backup::run(args, &servers()?, form),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,
-        Command::Status => status::run(servers, form)?,
-        Command::Cluster(command) => orders::run(command, servers, form)?,
-        Command::Produce(args) => return produce::run(args, servers, form),
-        Command::Consume(args) => return consume::run(args, servers, form),
+        Command::Status => status::run(&servers()?, form)?,
+        Command::Cluster(command) => orders::run(command, &servers()?, form)?,
+        Command::Produce(args) => return produce::run(args, &servers()?, form),
+        Command::Consume(args) => return consume::run(args, &servers()?, form),
         Command::Check(args) => return check::check(args, form),
         Command::Repair(args) => return check::repair(args, form),
         other => unreachable!("{other:?} is not a verb of this room"),

@@ -3,9 +3,10 @@
 
 mod common;
 
-use common::{Ended, Node, assert_checks, assert_says, node, numbers, start_command, until};
+use common::{Ended, Node, assert_checks, assert_says, flumen, node, numbers, start_command, until};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 fn back_up(node: &Node, to: &Path) -> u64 {
@@ -147,4 +148,58 @@ fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
         (start("copy", &["--peer", &peer]), start("3", &["--peer", &free(), "--join", &peer]));
     first.ok(&["cluster", "move", "t/0", "--to", "2", "--shrink"]);
     assert!(all(&second) == wanted);
+}
+
+#[test]
+fn a_first_backup_that_was_cut_off_passes_no_check_and_starts_no_node_until_it_is_finished() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    let path = copy.to_str().unwrap();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &wide(1, 9000));
+    let cut = Ended(node.command(&["backup", path, "--rate", "1KB"]).spawn().unwrap());
+    until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
+    drop(cut);
+    assert_says(&flumen(&["check", path]), 65, "UNFINISHED");
+    let refused = Node::try_start(&copy, "127.0.0.1:0").err().unwrap();
+    assert!(refused.contains("65") && refused.contains("a backup that was cut off"), "{refused}");
+    back_up(&node, &copy);
+    assert_says(&flumen(&["check", path]), 0, "a backup as of 20");
+    assert!(Node::start(&copy).terminate().2.contains("starting from a backup"));
+    assert_says(&node.run(&["backup", node.data.to_str().unwrap()]), 75, "the directory to copy to");
+}
+
+#[test]
+fn a_restored_group_has_its_positions_and_no_members() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], "1\n");
+    let args = ["consume", "t", "-g", "live", "-o", "start"];
+    let _member = Ended(node.command(&args).stdout(Stdio::null()).spawn().unwrap());
+    until("it has read", || {
+        let group = &node.json(&["group", "list"])["details"][0];
+        group["topics"][0] == "t" && group["lag_records"] == 0
+    });
+    back_up(&node, &copy);
+    let restored = Node::start(&copy);
+    assert_eq!(restored.json(&["group", "list"])["details"][0]["members"], 0);
+    restored.produce(&["t"], "2\n");
+    assert_eq!(restored.ok(&["consume", "t", "-g", "live", "-e"]), "2\n");
+    restored.ok(&["group", "reset", "live", "--to", "start"]);
+}
+
+#[test]
+fn a_topic_that_is_deleted_during_a_backup_is_named_and_gone_with_the_next() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], &wide(1, 9000));
+    std::thread::scope(|scope| {
+        let ran = scope.spawn(|| node.run(&["backup", copy.to_str().unwrap(), "--rate", "1MB"]));
+        until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
+        node.ok(&["topic", "delete", "t"]);
+        assert_says(&ran.join().unwrap(), 0, "topic t was deleted meanwhile");
+    });
+    assert_says(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
 }

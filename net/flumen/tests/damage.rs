@@ -5,7 +5,7 @@
 mod common;
 
 use common::chance::Chance;
-use common::{Node, assert_checks, flumen, said, start_command_with};
+use common::{Node, assert_checks, assert_says, flumen, said, start_command_with};
 use flumen_client::blocking::Client;
 use flumen_client::{ProducerSettings, Settings};
 use serde_json::Value;
@@ -405,6 +405,21 @@ fn a_damaged_segment_is_named_served_up_to_it_and_a_repair_gives_up_its_chunk_al
     produce(&node, 0, STORED..STORED + 10);
     node.kill();
     assert_serves(&start_of_stored(&data), 0, (0..start).chain(end..STORED + 10));
+}
+
+#[test]
+fn a_backup_names_a_damaged_partition_has_all_others_and_no_position_beyond_its_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let (data, copy) = (stored_node(directory.path()), directory.path().join("copy"));
+    flip_a_bit(&segments(&data, "log")[0], 100, &mut chance());
+    let node = start_of_stored(&data);
+    node.ok(&["group", "reset", "g", "--to", "end", "--topic", "t"]);
+    assert_says(&consume(&node, 0, &["--to-end"]), 65, "");
+    assert_says(&node.run(&["backup", copy.to_str().unwrap(), "--rate", "1GB"]), 65, "t/0 is not copied");
+    assert_eq!(checked(&copy, 65)["backup"]["partitions_missing"], 1);
+    let restored = start_of_stored(&copy);
+    assert_eq!(restored.json(&["topic", "describe", "other"])["partitions"][0]["records"], 1_400);
+    assert_eq!(restored.json(&["group", "describe", "g"])["positions"][0]["offset"], 0);
 }
 
 #[test]

@@ -3,37 +3,68 @@
 //! Positions are taken first and written last, so none points beyond its records. All partitions say where they end before any is
 //! copied: that is the backup's moment.
 
+pub(crate) mod label;
+
+pub use label::Label;
+
 use crate::NodeConfig;
 use crate::directory::{format, shard_spec, take};
 use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, Original};
 use flumen_engine::metadata::{Metadata, MetadataView};
+use flumen_engine::positions::Positions;
 use flumen_io::Host;
 use flumen_log::GroupState;
 use flumen_log::superblock::Superblock;
-use flumen_model::{Code, Error, GroupId, Result, ShardId};
-use std::collections::BTreeMap;
+use flumen_model::{Code, Error, GroupId, Kind, Result, ShardId, UnixMillis};
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
 
 /// What the states of groups may hold: they are not looked into.
 const FEATURES: [Feature; 4] =
     [Feature::SettingsAsText, Feature::Queues, Feature::ShareGroups, Feature::Delays];
 
-/// Makes a backup in the directory of `config`, or brings it up to date. Tells which topics it has.
+/// How a run has ended.
+pub struct Made {
+    /// The topics that the backup has.
+    pub view: MetadataView,
+    /// It has all that was acked before then.
+    pub moment: UnixMillis,
+    /// But of these partitions, as `topic/number`: they have what was copied of them before.
+    pub missing: Vec<(String, Error)>,
+    /// And of these topics, which were deleted meanwhile. The next run deletes them here.
+    pub deleted: BTreeSet<String>,
+}
+
+impl Made {
+    /// Notes an error that is one partition's own. Any other ends the run.
+    fn note(&mut self, group: GroupId, error: Error) -> Result<()> {
+        let (topic, placed) = self.view.partition(group).expect("the view has what is copied");
+        let name = format!("{}/{}", topic.name.as_str(), placed.number);
+        match error.kind() {
+            _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
+            Kind::Corrupt | Kind::NotLeader | Kind::Retry => self.missing.push((name, error)),
+            _ => return Err(Error::new(error.code, format!("{name}: {}", error.message))),
+        }
+        Ok(())
+    }
+}
+
+/// Makes a backup in the directory of `config`, or brings it up to date.
 ///
 /// # Errors
 /// The directory holds something else; or the original's, or the disk's. What was copied before stays.
-pub async fn back_up<H: Host>(
-    host: &H,
-    config: &NodeConfig,
-    original: &mut impl Original,
-) -> Result<MetadataView> {
-    let _lock = take(host, config).await?;
+pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl Original) -> Result<Made> {
+    let _lock = take(host, config).await.map_err(|error| in_use(config, error))?;
+    let moment = UnixMillis(host.wall_ms());
     let positions = image(original, GroupId::POSITIONS).await?;
     let metadata = image(original, GroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
-    let superblock = superblock(host, config, &machine.view()).await?;
+    let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
+    let superblock = superblock(host, config, of).await?;
     let alone = machine.alone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), GroupState { machine: alone.snapshot(), ..metadata });
+    let mut made = Made { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
     let mut shards = Vec::new();
     for shard in (0..superblock.shards).map(ShardId) {
         shards.push(
@@ -43,17 +74,29 @@ pub async fn back_up<H: Host>(
     let (mut images, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
     for placed in view.partitions() {
         let (group, shard) = (placed.group, usize::from(placed.shard().0));
-        if let Some(image) = unless_deleted(image(original, group).await, &view, group)? {
-            let here = shards[shard].log().group(group).map(|log| log.high_watermark()).unwrap_or_default();
-            records += image.next_offset.0.saturating_sub(here.max(image.log_start).0);
-            images[shard].insert(group, image);
+        let image = image(original, group).await;
+        match &image {
+            Ok(image) => {
+                let here =
+                    shards[shard].log().group(group).map(|log| log.high_watermark()).unwrap_or_default();
+                records += image.next_offset.0.saturating_sub(here.max(image.log_start).0);
+            }
+            // Without a node nothing is to be had of the others either.
+            Err(error) if error.kind() == Kind::Closed => return Err(error.clone()),
+            Err(_) => {}
         }
+        images[shard].insert(group, image);
     }
     original.expect(records);
-    let mut copy = async |shard: usize| {
-        shards[shard].follow(&view).await?;
-        for (group, image) in std::mem::take(&mut images[shard]) {
-            unless_deleted(shards[shard].copy(group, image, original).await, &view, group)?;
+    let mut copy = async |number: usize, ends: &mut BTreeMap<_, _>| {
+        let shard = &shards[number];
+        shard.follow(&view).await?;
+        for (group, image) in std::mem::take(&mut images[number]) {
+            if let Err(error) = async { shard.copy(group, image?, original).await }.await {
+                made.note(group, error)?;
+                let (topic, placed) = view.partition(group).expect("the view has what is copied");
+                ends.insert((topic.id, placed.number), shard.keep_part(group).await?);
+            }
         }
         Ok(())
     };
@@ -63,43 +106,43 @@ pub async fn back_up<H: Host>(
             first.log().take_on(feature).await?;
         }
         first.keep_state(GroupId::METADATA, &metadata).await?;
-        copy(0).await?;
+        let mut ends = BTreeMap::new();
+        copy(0, &mut ends).await?;
         for (number, shard) in shards.iter().enumerate().skip(1) {
-            shard.write(copy(number)).await?;
+            shard.write(copy(number, &mut ends)).await?;
         }
-        first.keep_state(GroupId::POSITIONS, &positions).await
+        let machine = Positions::restore(&positions.machine)?.alone(moment, &ends).snapshot();
+        first.keep_state(GroupId::POSITIONS, &GroupState { machine, ..positions }).await
     };
-    first.write(Box::pin(all)).await.map(|()| view.clone())
+    first.write(Box::pin(all)).await?;
+    Label { of, moment: Some(moment), missing: made.missing.len() }.finish(host, &config.data).await?;
+    Ok(made)
 }
 
 async fn image(original: &mut impl Original, group: GroupId) -> Result<GroupState> {
     GroupState::decode(original.image(group).await?, group)
 }
 
-/// A topic that goes meanwhile keeps what it has here. Other errors get the partition's name.
-fn unless_deleted<T>(result: Result<T>, view: &MetadataView, group: GroupId) -> Result<Option<T>> {
-    match (result, view.partition(group)) {
-        (Err(error), _) if error.code == Code::UnknownTopic => Ok(None),
-        (Err(error), Some((topic, placed))) => Err(Error::new(
-            error.code,
-            format!("{}/{}: {}", topic.name.as_str(), placed.number, error.message),
-        )),
-        (result, _) => result.map(Some),
-    }
+/// Whoever names the directory of a running node means to copy that, and must not be told to stop it.
+fn in_use(config: &NodeConfig, error: Error) -> Error {
+    let message = format!(
+        "{} is in use by a node, a check or another backup: name the directory to copy to, and the node with --server",
+        config.data.display()
+    );
+    if error.code == Code::Busy { Error::new(error.code, message) } else { error }
 }
 
 /// That of a new directory, or of an earlier backup of the same original.
-async fn superblock<H: Host>(host: &H, config: &NodeConfig, of: &MetadataView) -> Result<Superblock> {
-    let name = format!("backup of {}", of.birth().map(|birth| birth.cluster).unwrap_or_default());
-    match Superblock::load(host, &config.data).await? {
-        None => format(host, config, name, |_, _| ()).await,
-        Some(found) if found.node_name == name && found.member.is_none() => Ok(found),
-        Some(_) => {
-            let message = format!(
-                "{} holds a node, or the backup of another one: name an empty directory",
-                config.data.display()
-            );
-            Err(Error::new(Code::InvalidRequest, message))
-        }
-    }
+async fn superblock<H: Host>(host: &H, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
+    let Some(found) = Superblock::load(host, &config.data).await? else {
+        label::begin(host, &config.data).await?;
+        return format(host, config, Label { of, moment: None, missing: 0 }.name(), |_, _| ()).await;
+    };
+    let data = config.data.display();
+    let why = match Label::of(&found) {
+        Some(label) if label.of == of && found.member.is_none() => return Ok(found),
+        None if found.node_name == label::RESTORED => format!("a node has run on this backup in {data}"),
+        _ => format!("{data} holds a node, or the backup of another one"),
+    };
+    Err(Error::new(Code::InvalidRequest, format!("{why}: name an empty directory")))
 }

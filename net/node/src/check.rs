@@ -1,6 +1,7 @@
 //! `check`: what a stopped node's directory holds, and everything in it that is damaged, with file and position.
 //! Reads only; memory is bounded by the journal's size.
 
+use crate::backup::Label;
 use crate::directory::{lock, shard_spec};
 use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
@@ -60,6 +61,8 @@ pub struct DamageReport {
 pub struct Report {
     /// The filesystem is read-only, so that no lock was to be had: a node may write to it from elsewhere.
     pub unlocked: bool,
+    /// What it says of itself, if it is a backup on which no node has run.
+    pub backup: Option<Label>,
     /// Shards.
     pub shards: u16,
     /// Topics that the metadata know.
@@ -106,7 +109,12 @@ pub async fn check_directory<H: Host>(host: &H, data: &Path, limits: &Limits) ->
     for name in damaged_copies {
         tracing::warn!(copy = name, "a copy of the superblock is damaged: the next start writes it again");
     }
-    let mut report = Report { unlocked: lock.is_none(), shards: superblock.shards, ..Report::default() };
+    let mut report = Report {
+        unlocked: lock.is_none(),
+        backup: Label::of(&superblock),
+        shards: superblock.shards,
+        ..Report::default()
+    };
     let mut view = MetadataView::default();
     let node = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
     for id in (0..superblock.shards).map(ShardId) {

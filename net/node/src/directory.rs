@@ -2,6 +2,7 @@
 //! or one that holds something else is refused, never touched.
 
 use crate::NodeConfig;
+use crate::backup::label;
 use flumen_io::{Host, Lock};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal;
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 /// What may lie in a directory that was never formatted to the end.
-const OURS: [&str; 4] = ["shard-", "super.", "lock", "device-profile."];
+const OURS: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::UNFINISHED];
 
 /// A directory that is ours now.
 pub struct Found {
@@ -55,7 +56,7 @@ pub fn code_of(error: &io::Error) -> Code {
     }
 }
 
-fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
+pub(crate) fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "; the node's user must own the data directory and all that is in it"
@@ -109,11 +110,15 @@ pub(crate) async fn open_taken<H: Host>(
     lock: Lock,
     progress: impl FnMut(u64, u64),
 ) -> Result<Found> {
-    let superblock = match Superblock::load(host, &config.data).await? {
+    let data = &config.data;
+    let entries = host.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
+    label::refuse_unfinished(data, &names_of(entries))?;
+    let mut superblock = match Superblock::load(host, &config.data).await? {
         Some(superblock) => superblock,
         None if config.require_existing => return Err(no_node(&config.data, true)),
         None => format(host, config, String::new(), progress).await?,
     };
+    label::restore(host, data, &mut superblock).await?;
     Ok(Found { superblock, lock })
 }
 

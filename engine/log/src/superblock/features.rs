@@ -87,6 +87,18 @@ impl Superblock {
         Ok(())
     }
 
+    /// Gives the directory another name, durably in both copies.
+    ///
+    /// # Errors
+    /// The disk.
+    pub async fn rename<H: Host>(host: &H, dir: &Path, name: &str) -> Result<()> {
+        let renamed = Superblock::amend(host, dir, |block| {
+            name.clone_into(&mut block.node_name);
+            Ok(())
+        });
+        renamed.await.map(drop)
+    }
+
     /// Changes a running node's superblock, durably in both copies; false when both were so already. A refusal changes
     /// nothing.
     pub(super) async fn amend<H: Host>(

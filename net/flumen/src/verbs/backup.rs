@@ -2,8 +2,9 @@
 
 use super::ask::{self, Ask};
 use crate::cli::node::BackupArgs;
+use crate::exit::Exit;
 use crate::machine;
-use crate::print::{Form, progress, units};
+use crate::print::{self, Form, progress, units};
 use bytes::{Bytes, BytesMut};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
@@ -22,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// An election or a restart is waited for so long.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Once that was in vain, other partitions are not waited for again.
+const PATIENCE_LEFT: Duration = Duration::from_millis(200);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Default)]
@@ -32,6 +35,9 @@ struct Copied {
     records: u64,
     bytes: u64,
     seconds: f64,
+    moment_ms: i64,
+    missing: Vec<String>,
+    deleted: Vec<String>,
 }
 
 /// The nodes that are copied.
@@ -39,6 +45,7 @@ struct Remote {
     servers: Servers,
     hello: HelloReply,
     connection: Option<RawConnection>,
+    patience: Duration,
     bytes_per_second: u64,
     /// When the next records may be asked for.
     due: Instant,
@@ -52,10 +59,11 @@ impl Remote {
         let began = Instant::now();
         loop {
             match self.try_fetch(CopyRequest { group, from, to, position: 0 }) {
-                Err(error)
-                    if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
-                        && began.elapsed() < PATIENCE =>
-                {
+                Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
+                    if began.elapsed() >= self.patience {
+                        self.patience = PATIENCE_LEFT;
+                        return Err(error);
+                    }
                     std::thread::sleep(AGAIN_AFTER)
                 }
                 answer => return answer,
@@ -114,12 +122,13 @@ impl Original for Remote {
 }
 
 /// `flumen backup`
-pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Exit> {
     let (began, hello) = (Instant::now(), Ask::connect(servers)?.hello().clone());
     let mut remote = Remote {
         servers: servers.clone(),
         hello,
         connection: None,
+        patience: PATIENCE,
         bytes_per_second: args.rate,
         due: began,
         bar: progress::share("copying"),
@@ -139,32 +148,43 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<()
     };
     let (say, hear) = channel();
     let main = move |host| async move {
-        let view = back_up(&host, &config, &mut remote).await;
+        let made = back_up(&host, &config, &mut remote).await;
         remote.bar.finish_and_clear();
-        let _ = say.send(view.map(|view| Copied {
-            topics: view.topics().count(),
-            partitions: view.partition_count(),
-            ..remote.copied
-        }));
+        let _ = say.send(made.map(|made| (made, remote.copied)));
     };
     machine::of_tool(false)?
         .run(vec![main])
         .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    let copied = hear.recv().map_err(|_| Error::new(Code::Closed, "the backup ended without a word"))??;
+    let (made, copied) =
+        hear.recv().map_err(|_| Error::new(Code::Closed, "the backup ended without a word"))??;
     let copied = Copied {
         directory: args.directory.display().to_string(),
         seconds: began.elapsed().as_secs_f64(),
+        topics: made.view.topics().count(),
+        partitions: made.view.partition_count(),
+        moment_ms: made.moment.0,
+        missing: made.missing.iter().map(|(partition, _)| partition.clone()).collect(),
+        deleted: made.deleted.iter().cloned().collect(),
         ..copied
     };
     form.answer(&copied, |it| {
         format!(
-            "{} has {} now; {} copied, {} in {}\n",
+            "{} has {} as of {}; {} copied, {} in {}\n",
             it.directory,
             units::counted(it.topics as u64, "topic"),
+            units::time(made.moment),
             units::counted(it.records, "record"),
             units::bytes(it.bytes),
             units::span(began.elapsed())
         )
     });
-    Ok(())
+    for topic in &made.deleted {
+        print::note(&format!(
+            "note: topic {topic} was deleted meanwhile: it is here in part, until the next backup"
+        ));
+    }
+    for (partition, error) in &made.missing {
+        print::complain(&format!("{partition} is not copied: {}", error.message));
+    }
+    Ok(made.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

@@ -7,7 +7,7 @@ use crate::print::table::{Side, Table};
 use crate::print::{Form, note, units};
 use crate::{logging, machine};
 use flumen_model::limits::Limits;
-use flumen_model::{Code, Error, Offset, Result};
+use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_node::check::{DamageReport, PartitionReport, Report};
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -25,6 +25,31 @@ struct Found {
     torn_writes: usize,
     partitions: Vec<FoundPartition>,
     damage: Vec<FoundDamage>,
+    backup: Option<FoundBackup>,
+}
+
+#[derive(Serialize)]
+struct FoundBackup {
+    /// None before its first run has ended.
+    moment_ms: Option<i64>,
+    partitions_missing: usize,
+}
+
+impl FoundBackup {
+    fn is_whole(&self) -> bool {
+        self.moment_ms.is_some() && self.partitions_missing == 0
+    }
+
+    fn text(&self) -> String {
+        let missing = units::counted(self.partitions_missing as u64, "partition");
+        match self.moment_ms.map(|ms| units::time(UnixMillis(ms))) {
+            None => "UNFINISHED: a backup that was cut off: run `flumen backup` on it again".to_owned(),
+            Some(moment) if self.is_whole() => format!("a backup as of {moment}"),
+            Some(moment) => {
+                format!("INCOMPLETE: a backup as of {moment}, which could not copy {missing}: run it again")
+            }
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -85,9 +110,15 @@ impl Found {
                 FoundDamage { file: one.file, position: one.position, what: one.what, topic, partition }
             })
             .collect();
+        let backup = report.backup.map(|label| FoundBackup {
+            moment_ms: label.moment.map(|moment| moment.0),
+            partitions_missing: label.missing,
+        });
         Found {
             directory: directory.to_path_buf(),
-            whole: damage.is_empty() && partitions.iter().all(|partition| partition.damaged_from.is_none()),
+            whole: damage.is_empty()
+                && partitions.iter().all(|partition| partition.damaged_from.is_none())
+                && backup.as_ref().is_none_or(FoundBackup::is_whole),
             shards: report.shards,
             topics: report.topics,
             journal_bytes: report.journal_bytes,
@@ -95,6 +126,7 @@ impl Found {
             torn_writes: report.torn,
             partitions,
             damage,
+            backup,
         }
     }
 
@@ -123,8 +155,16 @@ impl Found {
                 let _ = writeln!(text, "  of {topic}/{partition}");
             }
         }
+        if let Some(backup) = &self.backup {
+            let _ = writeln!(text, "\n{}", backup.text());
+        }
         let _ = match self.whole {
             true => writeln!(text, "\nwhole: every checksum holds"),
+            false
+                if self.damage.is_empty() && self.partitions.iter().all(|one| one.damaged_from.is_none()) =>
+            {
+                Ok(())
+            }
             false => writeln!(
                 text,
                 "\nDAMAGED: restore from another copy (docs/operate.md); `flumen repair --help` is the last resort"

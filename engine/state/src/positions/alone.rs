@@ -1,0 +1,37 @@
+//! The positions of a backup: the same groups without their members, and none beyond the records that were copied.
+
+use super::{Generation, Position, Positions};
+use flumen_model::{Offset, PartitionNumber, TopicId, UnixMillis};
+use std::collections::BTreeMap;
+
+impl Positions {
+    /// These positions for a directory of its own. `ends` has the partitions that were not copied in full.
+    pub fn alone(&self, now: UnixMillis, ends: &BTreeMap<(TopicId, PartitionNumber), Offset>) -> Positions {
+        let mut alone = Positions { applied: self.applied, ..Positions::default() };
+        for (name, original) in self.subscriptions() {
+            let mut copy = original.clone();
+            if let Some(generation) = original.generation().filter(|_| original.has_members()) {
+                copy.set_generation(emptied(generation, now));
+            }
+            for (topic, number, position) in original.positions() {
+                if let Some(&offset) = ends.get(&(topic, number)).filter(|end| **end < position.offset) {
+                    copy.set((topic, number), Position { offset, leader_epoch: -1, ..position.clone() });
+                }
+            }
+            alone.bytes += copy.bytes(name);
+            alone.subscriptions.insert(name.clone(), copy);
+        }
+        alone
+    }
+}
+
+/// What is stored when the last member has left.
+fn emptied(generation: &Generation, now: UnixMillis) -> Generation {
+    Generation {
+        number: generation.number.saturating_add(1),
+        protocol_type: generation.protocol_type.clone(),
+        // A protocol without a leader says that the coordinator shares the partitions.
+        protocol: if generation.leader.is_empty() { generation.protocol.clone() } else { Box::default() },
+        ..Generation::of_nobody(now)
+    }
+}
