@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has partitions that nobody leads: flumen cluster status"}
       - alert: FlumenDamage
-        expr: increase(flumen_errors_total{code="Corrupt"}[10m]) > 0
+        expr: flumen_partitions_damaged > 0
         for: 0m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has damaged records: flumen topic list"}
@@ -28,7 +28,8 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "The cluster has no controller: start the nodes that are away"}
       - alert: FlumenReplicasBehind
-        expr: flumen_replicas_behind > 0 and on (instance, shard) rate(flumen_journal_appends_total[5m]) < 1
+        # Under load a few entries are always on their way.
+        expr: flumen_replica_lag_entries > 100 or (flumen_replica_lag_entries > 0 and on (instance, shard) rate(flumen_journal_appends_total[5m]) < 1)
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} leads replicas that stay behind on node {{ $labels.node }}: flumen cluster status"}

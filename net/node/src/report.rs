@@ -38,6 +38,8 @@ pub struct ShardReport {
     pub shard: ShardId,
     /// Its partitions.
     pub partitions: Vec<PartitionEnd>,
+    /// Those of them whose replica here is known to be damaged.
+    pub partitions_damaged: usize,
     /// How its groups stand in the cluster; none of a node that is alone.
     pub standing: Option<ShardStanding>,
     /// What its journal's writer has done.
@@ -101,7 +103,7 @@ pub(crate) async fn report_if_wanted<H: Host>(
 
 async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
     let all = shard.partitions();
-    let mut partitions = Vec::with_capacity(all.len());
+    let (mut partitions, mut partitions_damaged) = (Vec::with_capacity(all.len()), 0);
     for some in all.chunks(PARTITIONS_SLICE) {
         partitions.extend(some.iter().map(|partition| PartitionEnd {
             topic: partition.topic(),
@@ -109,12 +111,14 @@ async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
             log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
         }));
+        partitions_damaged += some.iter().filter(|partition| partition.damaged().is_some()).count();
         host.yield_now().await;
     }
     let (log, journal, figures) = (shard.log(), shard.log().journal(), shard.figures());
     ShardReport {
         shard: shard.id(),
         partitions,
+        partitions_damaged,
         standing: shard.view().is_cluster().then(|| shard.standing()),
         journal: journal.stats(),
         journal_files_live: journal.live_files(),

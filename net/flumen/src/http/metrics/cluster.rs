@@ -1,6 +1,7 @@
 //! How the node stands in its cluster. Nothing of one that is alone.
 
 use super::{Family, Labels, Value};
+use flumen_engine::Behind;
 use flumen_node::{CoreReport, ShardReport, ShardStanding};
 
 pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
@@ -13,24 +14,31 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             shards().map(|(shard, standing)| (vec![("shard", shard)], Value::Gauge(value(standing) as u64)));
         Family { name, unit: None, help, rows: rows.collect() }
     };
-    let behind = shards().flat_map(|(shard, standing)| {
-        standing.behind.iter().map(move |(node, behind)| {
-            let labels: Labels = vec![("shard", shard.clone()), ("node", node.to_string())];
-            (labels, Value::Gauge(behind.replicas as u64))
-        })
-    });
+    let behind = |name, help, value: fn(&Behind) -> u64| {
+        let rows = shards().flat_map(|(shard, standing)| {
+            standing.behind.iter().map(move |(node, behind)| {
+                let labels: Labels = vec![("shard", shard.clone()), ("node", node.to_string())];
+                (labels, Value::Gauge(value(behind)))
+            })
+        });
+        Family { name, unit: None, help, rows: rows.collect() }
+    };
     let controls = shards().filter_map(|(_, standing)| standing.controls);
     vec![
         each("partitions_led", "Partitions that this node leads", |standing| standing.leads),
         each("partitions_without_leader", "Partitions with a replica here that nobody leads", |standing| {
             standing.leaderless
         }),
-        Family {
-            name: "replicas_behind",
-            unit: None,
-            help: "Replicas on another node that lack committed records of partitions that are led here",
-            rows: behind.collect(),
-        },
+        behind(
+            "replicas_behind",
+            "Replicas on another node that lack committed records of partitions that are led here",
+            |behind| behind.replicas as u64,
+        ),
+        behind(
+            "replica_lag_entries",
+            "The most committed entries that one of these replicas lacks",
+            |behind| behind.entries_max,
+        ),
         Family {
             name: "controller",
             unit: None,
