@@ -16,6 +16,11 @@ pub struct BenchArgs {
     pub common: Common,
 }
 
+fn journal_mib(text: &str) -> Result<u32, &'static str> {
+    let mib = units::mib(text).filter(|mib| (64..=1 << 20).contains(mib));
+    mib.map(|mib| mib as u32).ok_or("must be from 64MiB to 1TiB")
+}
+
 /// Settings of every verb.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
@@ -39,7 +44,7 @@ pub struct Common {
     pub dir: PathBuf,
     /// The journal of the node that is started, in MiB: small enough to go round while it is measured, so that every
     /// figure has the journal's whole life in it. Low rates need a smaller one, or more seconds.
-    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(64..=1 << 20), global = true)]
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = journal_mib, global = true)]
     pub journal_mib: u32,
     /// The CPUs of server and client, as `0,1` or `2-3`; the first two that are allowed when not given.
     #[arg(long, value_name = "LIST", default_value = "", value_parser = cpus, global = true)]

@@ -2,8 +2,17 @@
 
 use crate::probe::Effort;
 use clap::{Args, Subcommand};
+use flumen_model::units;
 use std::path::PathBuf;
 use std::time::Duration;
+
+fn case_ms(text: &str) -> Result<u64, &'static str> {
+    units::millis(text).filter(|ms| (1..=60_000).contains(ms)).ok_or("must be from 1ms to 60s")
+}
+
+fn file_mib(text: &str) -> Result<u64, &'static str> {
+    units::mib(text).filter(|mib| (16..=65_536).contains(mib)).ok_or("must be from 16MiB to 64GiB")
+}
 
 /// `flumen tune …`
 #[derive(Args, Clone, Debug)]
@@ -57,13 +66,13 @@ pub struct ProbeArgs {
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
     /// Milliseconds for each case in each round.
-    #[arg(long, value_name = "MS", default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=60_000))]
+    #[arg(long, value_name = "MS", default_value_t = 400, value_parser = case_ms)]
     pub case_ms: u64,
     /// Rounds; the figures are medians over them.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     pub rounds: u64,
     /// MiB of the file that is written to.
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(16..=65_536))]
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = file_mib)]
     pub file_mib: u64,
     /// Print the figures and keep nothing.
     #[arg(long)]

@@ -45,6 +45,11 @@ pub fn bytes(text: &str) -> Option<u64> {
     )
 }
 
+/// The MiB of a text, rounded up. A bare number is MiB.
+pub fn mib(text: &str) -> Option<u64> {
+    text.parse().ok().or_else(|| Some(bytes(text)?.div_ceil(1 << 20)))
+}
+
 /// The milliseconds of a text. A bare number is milliseconds.
 pub fn millis(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0_u64);

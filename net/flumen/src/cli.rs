@@ -24,13 +24,13 @@ use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
 use topic::{QueueCommand, SubscriptionCommand, TopicCommand};
 
-/// A distributed, durable log.
+/// A durable log in one binary.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "flumen",
     version,
     about,
-    long_about = "A distributed, durable log: topics of records, in order, on disk before they are acknowledged.",
+    long_about = "A durable log, on one node or replicated over several: topics of records, in order, on disk before they are acknowledged.",
     after_help = "Start with `flumen quickstart`. `flumen VERB --help` shows examples.",
     after_long_help = exit::help(),
     arg_required_else_help = true,

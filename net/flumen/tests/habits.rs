@@ -21,7 +21,7 @@ fn a_file_from_windows_loses_its_marks_once_aloud_and_utf_16_is_named() {
         .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
     assert_says(&written, 0, "line 1 loses a byte order mark");
     assert_eq!(said(&written).matches("loses").count(), 1);
-    for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0"] {
+    for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0", b"a\0\n\0", b"\0a\0\n\0b", b"\n\0a\0"] {
         assert_says(&node.feed(&words("produce t"), wide), 64, "UTF-16");
     }
     assert_eq!(
@@ -44,6 +44,22 @@ fn a_line_that_is_too_large_is_named_and_ends_everything_or_is_skipped() {
         assert_says(&node.run(&produce[..4]), 64, "line 1000");
         assert_says(&node.run(&produce), 0, "1 skipped");
         assert_eq!(node.ok(&["consume", topic, "-o", "earliest", "-e"]), numbers(1, 999) + &numbers(1, 1000));
+    }
+}
+
+#[test]
+fn the_limit_of_the_node_holds_for_a_topic_without_one_of_its_own() {
+    for (settings, bytes) in [(&[][..], 1_500_000), (&["limits.batch_bytes_max=64KiB"], 70_000)] {
+        let directory = tempfile::tempdir().unwrap();
+        let (node, file) =
+            (Node::start_with(&directory.path().join("data"), 1, settings), directory.path().join("f"));
+        node.ok(&words("topic create t"));
+        std::fs::write(&file, format!("{}{}\n{}", numbers(1, 3), "x".repeat(bytes), numbers(4, 50_000)))
+            .unwrap();
+        let produce = ["produce", "t", "--file", file.to_str().unwrap(), "--skip-too-large"];
+        assert_says(&node.run(&produce[..4]), 64, "line 4");
+        assert_says(&node.run(&produce), 0, "1 skipped");
+        assert!(node.ok(&words("consume t -o start -e")) == numbers(1, 3) + &numbers(1, 50_000));
     }
 }
 
@@ -115,6 +131,10 @@ fn a_node_is_found_by_the_environment_and_kafkas_port_is_called_so() {
     assert_says(&status(&node.addr.port().to_string()), 0, "");
     assert_says(&status("a b"), 64, "FLUMEN_SERVER");
     assert!(said(&status(node.kafka())).contains("this is Kafka's port, the native one is 9644"));
+    let (kafka, gone) = (node.kafka(), Node::start(&node.data.with_file_name("gone")).addr);
+    assert!(said(&status(&format!("{kafka},{gone}"))).contains(&format!("{kafka}: this is Kafka's port")));
+    let offline = Command::new(FLUMEN).args(["completion", "bash"]).env("FLUMEN_SERVER", "a b").output();
+    assert_says(&offline.unwrap(), 0, "");
 }
 
 #[test]
@@ -129,6 +149,21 @@ fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
         ("config --log-level flumen_log=debug", 0, "\"error,flumen_log=debug\""),
         ("config --data ~other/x", 78, "written out"),
         ("config --data ~/x", 0, "data = \"/"),
+        ("config --log-level flumen_lgo", 78, "error, warn, info"),
+        ("config --log-level info,flumen_lgo=debug", 78, "error, warn, info"),
+        ("config --log-level flumen_log=warning", 0, "flumen_log=warn\""),
+        ("config --set spin_us=1ms", 78, "1000 is over 100"),
+        ("config --config ~/no-such-file", 78, " /"),
+        ("check ~/no-such-directory", 64, "error: /"),
+        ("produce t --file ~other/x", 64, "written out"),
+        ("consume t -o @20261221", 64, "2026-12-21"),
+        ("topic create t -r 3", 64, "follow the cluster"),
+        ("topic create t --if-not-exists", 64, "ask first"),
+        ("consume t -G g", 64, "--group NAME"),
+        ("consume t --timeout-ms 5", 64, "--to-end"),
+        ("produce t -f x", 64, "with --file"),
+        ("group reset g --shift-by 1", 64, "--to OFFSET"),
+        ("group reset g --all-topics", 64, "without --topic"),
         ("completion bash", 0, "--skip-too-large"),
         ("completion zsh", 0, "#compdef"),
         ("completion fish", 0, "dry-run"),
@@ -154,5 +189,19 @@ fn a_configuration_that_an_editor_has_spoiled_is_told_how() {
     ] {
         std::fs::write(&file, bytes).unwrap();
         assert_says(&flumen(&["config", "--config", file.path().to_str().unwrap()]), code, text);
+    }
+}
+
+#[test]
+fn each_verb_has_a_man_page() {
+    let directory = tempfile::tempdir().unwrap();
+    assert_says(&flumen(&["man", directory.path().to_str().unwrap()]), 0, "");
+    for (page, text) in
+        [("flumen", "durable log"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
+    {
+        assert!(
+            std::fs::read_to_string(directory.path().join(format!("{page}.1"))).unwrap().contains(text),
+            "{page}"
+        );
     }
 }

@@ -118,3 +118,14 @@ fn a_file_that_is_no_text_to_publish_is_named() {
     assert!(said(&output).contains("/no/such/file"), "{}", said(&output));
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was left behind");
 }
+
+#[test]
+fn it_listens_on_the_port_that_it_is_given() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = log(directory.path());
+    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let output =
+        quickstart(directory.path(), &[file.to_str().unwrap(), "--json", "--port", &free.port().to_string()]);
+    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["server"], free.to_string());
+}

@@ -14,7 +14,7 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["add-partitions"], "it is `flumen topic alter TOPIC --partitions N`, with their number in all"),
     (&["alter-config", "--add-config"], "it is `flumen topic alter TOPIC --set KEY=VALUE`"),
     (
-        &["--replication-factor", "--replicas"],
+        &["--replication-factor", "--replicas", "-r"],
         "topics follow the cluster; `flumen topic alter TOPIC --replicas N` changes that",
     ),
     (&["--property"], "keys are read with --key-separator, and printed with --format '%k %v'"),
@@ -24,6 +24,18 @@ const HINTS: &[(&[&str], &str)] = &[
     ),
     (&["--group"], "the group stands without a flag here: flumen group describe billing"),
     (&["--include", "--whitelist"], "a topic may be a pattern: flumen consume 'orders-*', or --regex"),
+    (&["-G"], "it is `flumen consume TOPIC --group NAME`"),
+    (&["-f", "-l"], "produce reads a file with --file, and keys with --key-separator"),
+    (
+        &["--if-not-exists", "--if-exists"],
+        "ask first: flumen topic describe orders || flumen topic create orders",
+    ),
+    (&["--timeout-ms"], "consume stops with --to-end, --count or --until; timeout(1) ends it after a time"),
+    (
+        &["--shift-by"],
+        "`flumen group describe NAME` shows the positions; move one with --partition P --to OFFSET",
+    ),
+    (&["--all-topics"], "without --topic, a reset moves all topics that the group has read"),
     (&["--follow"], "consume follows unless it is told where to stop"),
     (&["--zookeeper", "-X"], "name a node with --server"),
 ];

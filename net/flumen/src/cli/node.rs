@@ -1,6 +1,6 @@
 //! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair.
 
-use super::values::{Pair, TopicPartition, rate};
+use super::values::{Pair, TopicPartition, existing_path, rate};
 use crate::config::Override;
 use crate::config::units::{address, path};
 use clap::Args;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ConfigArgs {
     /// The configuration file. Without one the defaults hold.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub(crate) config: Option<PathBuf>,
     /// The data directory [key: data].
     #[arg(long, value_name = "DIR")]
@@ -152,7 +152,7 @@ Examples:
   flumen quickstart access.log --data ./data --stay")]
 pub(crate) struct QuickstartArgs {
     /// A file whose lines are published; without one, a log of this machine that holds nothing of its users.
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "FILE", value_parser = existing_path())]
     pub(crate) file: Option<PathBuf>,
     /// The data directory; without one, a new one here.
     #[arg(long, value_name = "DIR", value_parser = path)]
@@ -207,13 +207,14 @@ pub(crate) struct BackupArgs {
 /// `flumen check`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Reads everything and changes nothing; the node must be stopped. Exit codes: 0 whole, 65 acked data is damaged.
+Reads everything and changes nothing; the node must be stopped. Exit codes: 0 whole, 65 acked data is damaged, or a
+backup is not complete.
 
 Examples:
   flumen check /var/lib/flumen")]
 pub(crate) struct CheckArgs {
     /// The data directory.
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = existing_path())]
     pub(crate) directory: PathBuf,
 }
 
@@ -228,7 +229,7 @@ Examples:
   flumen repair /var/lib/flumen --accept-loss orders/0")]
 pub(crate) struct RepairArgs {
     /// The data directory.
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = existing_path())]
     pub(crate) directory: PathBuf,
     /// A partition whose damaged records are given up. May be given again.
     #[arg(long, value_name = "TOPIC/PARTITION", required = true)]

@@ -1,6 +1,6 @@
 //! Flags of `flumen produce` and `flumen consume`: records from lines, and lines from records.
 
-use super::values::{Position, partition};
+use super::values::{Position, existing_path, partition};
 use crate::verbs::format::Format;
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
@@ -56,7 +56,7 @@ pub(crate) struct ProduceArgs {
     /// The topic.
     pub(crate) topic: String,
     /// Read lines from this file instead of standard input, which is -.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = existing_path())]
     pub(crate) file: Option<PathBuf>,
     /// Write to this partition. Else the key decides, and without a key they take turns.
     #[arg(short, long, value_name = "P", value_parser = partition)]

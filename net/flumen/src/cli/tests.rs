@@ -204,12 +204,29 @@ fn a_position_is_a_word_an_offset_or_a_time() {
         ("@2026-03-01T12:00:00Z", time(1_772_366_400_000)),
         ("@2026-03-01T13:00:00+01:00", time(1_772_366_400_000)),
         ("@2026-03-01T12:00:00.25Z", time(1_772_366_400_250)),
+        ("@1772366400.25", time(1_772_366_400_250)),
+        ("@1500", time(1_500_000)),
+        ("2026-03-01 12:00 UTC", time(1_772_366_400_000)),
+        ("2026-03-01 3:00 UTC", time(1_772_334_000_000)),
         ("@-5m", Position::Time(Time::Ago(300_000))),
         ("@-250ms", Position::Time(Time::Ago(250))),
     ] {
         assert_eq!(text.parse::<Position>().as_ref(), Ok(&position), "{text}");
     }
-    for wrong in ["", "middle", "-1", "1.5", "@", "@2026-02-30", "@01.03.2026", "@1772366400000000", "@-5y"] {
+    for wrong in [
+        "",
+        "middle",
+        "-1",
+        "1.5",
+        "@",
+        "@2026-02-30",
+        "@01.03.2026",
+        "@1772366400000000",
+        "@-5y",
+        "@2026",
+        "@20261221",
+        "@202612210300",
+    ] {
         assert!(wrong.parse::<Position>().is_err(), "{wrong}");
     }
 }
@@ -237,4 +254,14 @@ fn what_is_wrong_is_said_with_what_would_be_right() {
         let message = refused(line);
         assert!(message.contains(wanted), "{line}: {message}");
     }
+}
+
+#[test]
+fn flags_that_name_their_unit_take_others_too() {
+    let parsed = |line: &str| format!("{:?}", super::parse(line.split(' ')).unwrap());
+    assert_eq!(
+        parsed("flumen tune probe --data d --case-ms 1s --file-mib 1GiB"),
+        parsed("flumen tune probe --data d --case-ms 1000 --file-mib 1024")
+    );
+    assert!(parsed("flumen bench --journal-mib 1GB floor").contains("journal_mib: 954"));
 }

@@ -1,12 +1,16 @@
 //! The values that flags take: positions, settings, partitions, servers. A time without a zone is in this machine's.
 
 use crate::config::{NATIVE_PORT, bare, plain};
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Offset, PartitionNumber, UnixMillis, units};
 use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use regex::bytes::{Regex, RegexBuilder};
 use std::net::Ipv6Addr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::str::FromStr;
 
 /// Where to begin in a partition.
@@ -54,7 +58,7 @@ impl FromStr for Position {
         if let Some(time) = text.strip_prefix('@') {
             return time.parse().map(Position::Time);
         }
-        if text.parse::<i128>().is_err()
+        if text.parse::<f64>().is_err()
             && let Ok(time) = text.parse()
         {
             return Ok(Position::Time(time));
@@ -74,12 +78,15 @@ impl FromStr for Time {
         if let Some(ago) = text.strip_prefix('-').and_then(units::millis) {
             return Ok(Time::Ago(ago));
         }
+        if is_bare_date(text) {
+            return Err("this looks like a date: write it as 2026-12-21, or '2026-12-21 03:00'".to_owned());
+        }
         /// In milliseconds this is in 1973, in seconds beyond the year 5000.
         const SECONDS_BELOW: i64 = 100_000_000_000;
         let millis = match text.parse() {
             Ok(seconds @ 0..SECONDS_BELOW) => Some(seconds * 1000),
             Ok(millis) => Timestamp::from_millisecond(millis).ok().map(|_| millis),
-            Err(_) => text.parse().ok().or_else(|| local(text)).map(Timestamp::as_millisecond),
+            Err(_) => with_fraction(text).or_else(|| written(text)).map(Timestamp::as_millisecond),
         };
         millis.map(|millis| Time::At(UnixMillis(millis))).ok_or_else(|| {
             "the time behind @ must be a date (2026-03-01, 2026-03-01 12:00, 2026-03-01T12:00:00Z), today, \
@@ -89,8 +96,44 @@ impl FromStr for Time {
     }
 }
 
-fn local(text: &str) -> Option<Timestamp> {
-    let now = Zoned::now();
+/// 2026, 202612, 20261221, and that with minutes or seconds. Ten digits are seconds of our time.
+fn is_bare_date(text: &str) -> bool {
+    let fits = |at: usize, range: RangeInclusive<u32>| {
+        text.get(at..at + 2).is_none_or(|two| two.parse().is_ok_and(|number| range.contains(&number)))
+    };
+    matches!(text.len(), 4 | 6 | 8 | 12 | 14)
+        && text.bytes().all(|byte| byte.is_ascii_digit())
+        && ("1970".."2100").contains(&&text[..4])
+        && fits(4, 1..=12)
+        && fits(6, 1..=31)
+}
+
+/// Seconds as `date +%s.%N` prints them.
+fn with_fraction(text: &str) -> Option<Timestamp> {
+    let (seconds, fraction) = text.split_once('.')?;
+    let nanos = format!("{fraction:0<9}")
+        .parse()
+        .ok()
+        .filter(|_| fraction.len() <= 9 && !text.contains(['+', '-']))?;
+    Timestamp::new(seconds.parse().ok()?, nanos).ok()
+}
+
+/// A date, a time of day or both. An hour may have one digit, and UTC may stand behind.
+fn written(text: &str) -> Option<Timestamp> {
+    let mut text = text.to_owned();
+    if let Some(hour) = text.find(':').and_then(|colon| colon.checked_sub(1))
+        && let Some(before) = text.get(..hour)
+        && !before.ends_with(|one: char| one.is_ascii_digit())
+    {
+        text.insert(hour, '0');
+    }
+    match ["UTC", "GMT", "utc", " Z"].iter().find_map(|zone| text.strip_suffix(zone)) {
+        Some(bare) => in_zone(bare.trim_end(), &Timestamp::now().to_zoned(TimeZone::UTC)),
+        None => text.parse().ok().or_else(|| in_zone(&text, &Zoned::now())),
+    }
+}
+
+fn in_zone(text: &str, now: &Zoned) -> Option<Timestamp> {
     let time: DateTime = match text {
         "now" => return Some(now.timestamp()),
         "today" => now.date().into(),
@@ -99,6 +142,14 @@ fn local(text: &str) -> Option<Timestamp> {
         _ => now.date().to_datetime(text.parse().ok().filter(|_| text.contains(':'))?),
     };
     now.time_zone().to_timestamp(time).ok()
+}
+
+/// The path of something that is read. A `~` that no shell has seen is opened, unless a file has this very name.
+pub(crate) fn existing_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match path.to_str() {
+        Some(text) if !path.exists() => crate::config::units::path(text),
+        _ => Ok(path),
+    })
 }
 
 /// Servers, each a host, a port, or both.

@@ -88,13 +88,9 @@ pub(super) struct Micros;
 impl Kind<u64> for Micros {
     const NAME: &'static str = "microseconds";
     fn parse(text: &str) -> Result<u64, String> {
-        text.trim()
-            .trim_end_matches("us")
-            .trim()
-            .replace('_', "")
-            .parse()
-            .ok()
-            .ok_or_else(|| wrong(text, "microseconds, such as 50"))
+        let bare = text.trim().trim_end_matches("us").trim_end_matches("µs").trim().replace('_', "");
+        let micros = bare.parse().ok().or_else(|| millis(text)?.checked_mul(1000));
+        micros.ok_or_else(|| wrong(text, "microseconds, such as 50"))
     }
     fn literal(value: &u64) -> String {
         value.to_string()
@@ -288,6 +284,9 @@ impl Kind<Option<Advertised>> for AdvertisedOrAuto {
 /// The longest name of a host (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
 
+/// What follows `flumen` in the names of the crates that the binary is made of.
+const CRATES: &str = "_bench _client _cores _engine _io _kafka_server _log _model _net _node _peers _replication _state _tuning _wire";
+
 /// What the log shows.
 pub(super) struct Filter;
 
@@ -295,14 +294,25 @@ impl Kind<String> for Filter {
     const NAME: &'static str = "level";
     fn parse(text: &str) -> Result<String, String> {
         let is_level = |part: &str| part.parse::<tracing::level_filters::LevelFilter>().is_ok();
-        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let spelled = |part: &str| {
+            let (before, level) = part.split_at(part.rfind('=').map_or(0, |at| at + 1));
+            format!("{before}{}", if level.eq_ignore_ascii_case("warning") { "warn" } else { level })
+        };
         let mut parts: Vec<_> =
-            parts.map(|part| if part.eq_ignore_ascii_case("warning") { "warn" } else { part }).collect();
+            text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(spelled).collect();
         // Any other word would be taken for a module, and all that is not named is silent.
-        let are_known = !parts.is_empty()
-            && parts.iter().all(|part| is_level(part) || part.contains('=') || part.starts_with("flumen"));
+        let is_known = |part: &String| match part
+            .split([':', '[', '='])
+            .next()
+            .unwrap_or_default()
+            .strip_prefix("flumen")
+        {
+            Some(rest) => CRATES.split(' ').any(|name| name.starts_with(rest)),
+            None => is_level(part) || part.contains('='),
+        };
+        let are_known = !parts.is_empty() && parts.iter().all(is_known);
         if !parts.iter().any(|part| is_level(part)) {
-            parts.insert(0, "error");
+            parts.insert(0, "error".to_owned());
         }
         let filter = parts.join(",");
         if are_known && tracing_subscriber::EnvFilter::builder().parse(&filter).is_ok() {
