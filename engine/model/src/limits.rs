@@ -102,7 +102,7 @@ pub struct Limits {
     pub scrub_every_ms: u64,
     /// A shard fetches no more than this in a second of the records that its replicas lack: what is written now goes first.
     pub fill_bytes_per_second: u64,
-    /// The controller begins no further move while those under way have so much to copy; one always may.
+    /// The controller begins no further move to a node while those under way have so much to copy there; one always may.
     pub moving_bytes_max: u64,
     /// The replicas of a node that has been away for so long are made anew on others; 0 never.
     pub replace_after_ms: u64,

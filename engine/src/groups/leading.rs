@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// How often positions that nobody uses any more are looked for.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
+/// Nothing is forgotten for this part of the retention after a start: a day of a week.
+const GRACE_PART: u64 = 7;
 /// Groups that are looked at before others have a turn on the core; sixteen positions count as one.
 const EXPIRE_SLICE: usize = 64;
 
@@ -132,7 +134,8 @@ impl<H: Host> Shard<H> {
     async fn expire_groups(&self, control: &Control<H>, uptime: Duration) {
         // Nobody could use a group while its node was off, or lay in a backup.
         let retention_ms = self.limits.group_retention_ms;
-        let unused_ms = if uptime < Duration::from_millis(retention_ms) { u64::MAX } else { retention_ms };
+        let unused_ms =
+            if uptime < Duration::from_millis(retention_ms / GRACE_PART) { u64::MAX } else { retention_ms };
         let all = control.positions.with(Positions::clone);
         let mut looked = 0;
         for (name, subscription) in all.subscriptions() {

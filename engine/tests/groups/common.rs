@@ -52,13 +52,17 @@ pub async fn format(host: MemHost) {
 
 /// Two shards on one core, connected as a node connects them.
 pub async fn start(host: &MemHost) -> [Rc<Shard<MemHost>>; 2] {
+    start_with(host, limits()).await
+}
+
+pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 2] {
     let mut shards = Vec::new();
     let (mut inboxes, reports) = (Vec::new(), LocalQueue::unbounded());
     for id in 0..2 {
         let config = ShardConfig {
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
-            log: spec(id),
+            log: ShardLogSpec { limits: limits.clone(), ..spec(id) },
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };

@@ -7,6 +7,7 @@ use flumen_engine::groups::*;
 use flumen_engine::positions::Entry;
 use flumen_io::Host;
 use flumen_io::mem::{MemHost, MemMachine};
+use flumen_model::limits::Limits;
 use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -87,7 +88,7 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
 }
 
 #[test]
-fn the_time_counts_from_the_start_of_the_node_at_the_earliest() {
+fn restarts_do_not_begin_the_time_anew() {
     let world = formatted();
     run(MemMachine::new(world.clone(), 1), |host| async move {
         let [first, _] = start(&host).await;
@@ -99,15 +100,31 @@ fn the_time_counts_from_the_start_of_the_node_at_the_earliest() {
     for round in 0..5 {
         run(MemMachine::new(world.clone(), 2 + round), move |host| async move {
             let [first, _] = start(&host).await;
-            host.sleep(seconds(150)).await;
-            assert_eq!(names(&first), set(&["a group/1", "simple"]), "round {round}");
-            if round == 4 {
-                host.sleep(seconds(100)).await;
-                assert_eq!(names(&first), BTreeSet::new());
+            let kept = if round < 3 { set(&["a group/1", "simple"]) } else { BTreeSet::new() };
+            // The member's session ends in the first round; 200 seconds later, or so, its group does.
+            host.sleep(seconds(70)).await;
+            if round != 2 {
+                assert_eq!(names(&first), kept, "round {round}");
             }
         });
         world.crash(round);
     }
+}
+
+#[test]
+fn groups_that_have_grown_old_while_the_node_was_off_get_a_while_to_come_back() {
+    let world = formatted();
+    run(MemMachine::new(world.clone(), 1), |host| async move {
+        commit_alone(&start(&host).await[0], "simple", false).await.unwrap();
+    });
+    world.set_wall_clock(3_600_000, 0);
+    run(MemMachine::new(world, 2), |host| async move {
+        let [first, _] = start_with(&host, Limits { group_retention_ms: 700_000, ..limits() }).await;
+        host.sleep(seconds(90)).await;
+        assert_eq!(names(&first), set(&["simple"]));
+        host.sleep(seconds(40)).await;
+        assert_eq!(names(&first), BTreeSet::new());
+    });
 }
 
 #[test]

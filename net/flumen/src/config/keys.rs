@@ -256,11 +256,11 @@ fn limits() -> Vec<Key> {
             "The longest one; Kafka's group.max.session.timeout.ms."),
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
-             commit when it never had members, and after the node's start; Kafka's offsets.retention.minutes."),
+             commit when it never had members; Kafka's offsets.retention.minutes."),
         key!("limits" "fill_bytes_per_second", Size, limits.fill_bytes_per_second,
             "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
         key!("limits" "moving_bytes_max", Size, limits.moving_bytes_max,
-            "The cluster begins no further move by itself while those under way have so much to copy."),
+            "The cluster begins no further move to a node while those under way have so much to copy there."),
         key!("limits" "scrub_every_ms", Duration, limits.scrub_every_ms,
             "So often a node of a cluster reads all that it has stored, at 4 MiB/s a shard, and fetches what has rotted from \
              the others; 0 never."),
