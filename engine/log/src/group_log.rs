@@ -29,6 +29,8 @@ pub struct GroupLog<H: Host> {
     /// The file of the first part of a checkpoint whose last is not durable yet.
     parts_from: Cell<Option<u64>>,
     pub(crate) spread_queued: Cell<bool>,
+    /// About what its last checkpoint since the start took of the journal.
+    pub(crate) checkpoint_bytes: Cell<usize>,
     removed: Cell<bool>,
     life: Cell<u32>,
     /// Entries without records that recovery has applied.
@@ -48,6 +50,7 @@ impl<H: Host> GroupLog<H> {
             checkpoint: Cell::new(None),
             parts_from: Cell::new(None),
             spread_queued: Cell::new(false),
+            checkpoint_bytes: Cell::new(0),
             removed: Cell::new(false),
             life: Cell::new(0),
             replayed: RefCell::default(),

@@ -16,6 +16,8 @@ pub(crate) struct Ring {
     slots: usize,
     /// Places that it is meant to have.
     slots_wanted: usize,
+    /// So many more it may have for now. Those that have no file yet count as free.
+    slots_extra: usize,
     /// The file being written; `None` only while a journal is being opened.
     current: Option<Current>,
     /// What the first file's header says about the file before it.
@@ -72,6 +74,7 @@ impl Ring {
             free: unneeded.iter().filter_map(|info| info.slot).collect(),
             slots,
             slots_wanted: spec.files,
+            slots_extra: 0,
             current: None,
             previous: Default::default(),
             next_seq: 1,
@@ -127,7 +130,7 @@ impl Ring {
     fn take_surplus(&mut self) -> Option<usize> {
         let last = self.slots - 1;
         let at = self.free.iter().position(|&slot| slot == last)?;
-        if self.slots <= self.slots_wanted || self.free.len() < RESERVE_FILES {
+        if self.slots <= self.slots_wanted + self.slots_extra || self.free.len() < RESERVE_FILES {
             return None;
         }
         self.slots = last;
@@ -172,7 +175,7 @@ impl Ring {
     pub(crate) fn admissible(&self, spec: &JournalSpec) -> u64 {
         let current = self.room().saturating_sub(spec.append_cost_max());
         let whole = spec.usable_bytes();
-        (current + self.free.len() as u64 * whole).saturating_sub(RESERVE_FILES as u64 * whole)
+        (current + self.free_files() as u64 * whole).saturating_sub(RESERVE_FILES as u64 * whole)
     }
 
     /// The oldest live file; the current one when no other is.
@@ -209,7 +212,12 @@ impl Ring {
 
     /// Free files.
     pub(crate) fn free_files(&self) -> usize {
-        self.free.len()
+        self.free.len() + self.slots_extra.saturating_sub(self.slots.saturating_sub(self.slots_wanted))
+    }
+
+    /// Lets it have so many files, where that is more than it is meant to have.
+    pub(crate) fn allow(&mut self, slots: usize) {
+        self.slots_extra = slots.saturating_sub(self.slots_wanted);
     }
 
     /// Files of the ring.

@@ -42,6 +42,11 @@ impl<H: Host> Journal<H> {
         Ok(())
     }
 
+    /// Lets the ring grow to so many files when it needs them, and shrink again to no fewer than it was formatted with.
+    pub fn allow_files(&self, files: usize) {
+        self.state.borrow_mut().ring.allow(files);
+    }
+
     /// Deletes a file by which the ring once grew. No recovery asks for it any more: the header that was just
     /// written says so.
     async fn give_back(&self, slot: usize) {

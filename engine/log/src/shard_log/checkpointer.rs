@@ -4,7 +4,7 @@
 use super::{InFlight, LogEvents, ShardLog};
 use crate::group_log::GroupLog;
 use crate::group_state::GroupState;
-use crate::journal::{Frame, FrameKind};
+use crate::journal::{Frame, FrameKind, frame_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
@@ -23,6 +23,20 @@ impl<H: Host> ShardLog<H> {
     /// Checkpoints start below this many free files: half the ring, so that spreading keeps ahead of appends.
     pub(super) fn free_files_wanted(&self) -> usize {
         (self.spec.journal_files / 2).max(3)
+    }
+
+    /// Files that leave as much room for appends as all groups' checkpoints take. With too few, each that is freed would fill the
+    /// next with checkpoints, for ever.
+    fn files_needed(&self) -> usize {
+        let bytes: usize = self.groups.borrow().values().map(|log| log.checkpoint_bytes.get()).sum();
+        self.free_files_wanted() + (2 * bytes as u64).div_ceil(self.spec.journal_file_bytes) as usize
+    }
+
+    /// Whether a group has more in no segment than its checkpoint may carry. All together carry one journal file at most.
+    pub(super) fn has_much_unspread(&self, log: &GroupLog<H>) -> bool {
+        let share = self.spec.journal_file_bytes / self.groups.borrow().len().max(1) as u64;
+        log.segments()
+            .is_some_and(|segments| segments.unspread_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
     }
 
     /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups with other voters than before get
@@ -63,6 +77,7 @@ impl<H: Host> ShardLog<H> {
         }
         self.awaits_commits.set(false);
         self.journal.release(oldest.seq);
+        self.journal.allow_files(self.files_needed());
         self.bump(|stats| stats.files_freed += 1);
         self.room.notify_all();
         Ok(true)
@@ -117,10 +132,11 @@ impl<H: Host> ShardLog<H> {
     pub async fn checkpoint(&self, log: &Rc<GroupLog<H>>, events: &dyn LogEvents) -> Result<()> {
         let life = log.life();
         if let Some(machine) = events.large_machine(log.group()) {
+            log.checkpoint_bytes.set(machine.bytes);
             self.checkpoint_in_parts(log, machine).await;
             return Ok(());
         }
-        if log.segments().is_some_and(|segments| segments.unspread_bytes() > CHECKPOINT_INLINE_BYTES_MAX) {
+        if self.has_much_unspread(log) {
             self.spread(log, events, true).await?;
         }
         let Some(machine) = events.machine_snapshot(log.group()).filter(|_| !log.is_removed()) else {
@@ -152,6 +168,7 @@ impl<H: Host> ShardLog<H> {
     /// Queues all parts of a checkpoint but the last, which it returns.
     pub(super) fn append_parts(&self, group: GroupId, state: &GroupState) -> Frame {
         let whole = state.encode();
+        self.group(group).iter().for_each(|log| log.checkpoint_bytes.set(frame_bytes(whole.len())));
         let point = state.start.clone();
         let sequence = self.next_checkpoint();
         let frame = |kind, part, payload| part_frame(kind, group, &point, sequence, part, payload);

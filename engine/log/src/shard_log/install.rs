@@ -9,7 +9,6 @@ use crate::journal::{Frame, Ticket};
 use crate::superblock::Feature;
 use bytes::Bytes;
 use flumen_io::Host;
-use flumen_model::limits::CHECKPOINT_INLINE_BYTES_MAX;
 use flumen_model::{GroupId, Offset, Result};
 use flumen_replication::{HardState, Term, Write};
 use std::rc::Rc;
@@ -49,7 +48,7 @@ impl<H: Host> ShardLog<H> {
         let point = write.point.clone().expect("a point is installed");
         assert!(point.index >= log.state().start.index, "what is applied is never taken back");
         self.take_on(Feature::Cluster).await?;
-        if log.segments().is_some_and(|segments| segments.unspread_bytes() > CHECKPOINT_INLINE_BYTES_MAX) {
+        if self.has_much_unspread(log) {
             self.spread(log, events, true).await?;
         }
         let state = loop {

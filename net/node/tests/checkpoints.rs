@@ -1,0 +1,67 @@
+//! Many partitions beside a small journal: their checkpoints must not take all of it, and chase each other round.
+#![allow(clippy::unwrap_used, clippy::disallowed_types)]
+
+mod common;
+
+use common::*;
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_io::mem::MemWorld;
+use flumen_model::limits::{JOURNAL_FILES, Limits};
+use flumen_node::NodeConfig;
+use std::time::Duration;
+
+/// Gives each of some partitions one record, sends the journal round twice, and reads them after a start. Says how many files the
+/// journal has then.
+fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
+    let limits = Limits {
+        journal_bytes: 16 << 20,
+        cache_bytes: 64 << 20,
+        partitions_per_shard_max: 10_000,
+        ..Limits::simulation()
+    };
+    let (world, config) = (MemWorld::new(), NodeConfig { limits, ..config(1) });
+    run_node(
+        &world,
+        1,
+        1,
+        config.clone(),
+        |machine| machine,
+        move |host| async move {
+            let asker = Asker::connect(&host, 0).await;
+            for group in asker.create("quiet", partitions).await {
+                asker.produce(group, &[&"x".repeat(record_bytes)]).await.unwrap();
+            }
+            let (busy, large) = (asker.create("busy", 1).await[0], "x".repeat(256 << 10));
+            for _ in 0..128 {
+                let acked = timeout(&host, Duration::from_secs(10), asker.produce(busy, &[&large])).await;
+                acked.expect("the journal has room again").unwrap();
+            }
+            host.sleep(Duration::from_secs(1)).await;
+        },
+    );
+    run_node(
+        &world,
+        2,
+        1,
+        config,
+        |machine| machine,
+        move |host| async move {
+            let asker = Asker::connect(&host, 0).await;
+            for group in asker.groups("quiet").await {
+                assert_eq!(asker.read_all(group, 0).await.unwrap()[0].1.len(), record_bytes);
+            }
+        },
+    );
+    world.files().iter().filter(|(path, _)| path.parent().is_some_and(|dir| dir.ends_with("journal"))).count()
+}
+
+#[test]
+fn records_that_would_crowd_the_journal_in_checkpoints_go_to_their_segments() {
+    assert_eq!(journal_files_with(400, 30_000), JOURNAL_FILES);
+}
+
+#[test]
+fn a_journal_grows_that_is_too_small_for_what_checkpoints_must_carry() {
+    assert!((JOURNAL_FILES + 1..=2 * JOURNAL_FILES).contains(&journal_files_with(3_000, 3_500)));
+}
