@@ -274,6 +274,10 @@ impl Session {
 
     /// When the clock must be looked at again.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
+        // A write has failed since the last step.
+        if self.has_news() {
+            return Some(now);
+        }
         let links =
             self.links.values().fold(None, |first, link| earlier(first, link.deadline(&self.settings)));
         let refresh = if self.refresh.is_some() { None } else { self.routes.due_at() };

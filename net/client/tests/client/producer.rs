@@ -383,6 +383,19 @@ fn a_silent_node_is_given_up_and_tried_again() {
     assert!(run(&mut world, 1)[&0].is_ok());
 }
 
+#[test]
+fn a_connection_that_breaks_under_a_write_is_seen_to_at_once() {
+    let engine = ProducerEngine::new(Settings::default(), ProducerSettings::default()).unwrap();
+    let mut world = World::new(engine, Node::new(1).with_topic("t", 1), 1);
+    send(&mut world, "t", 0, 0);
+    assert!(run(&mut world, 1)[&0].is_ok());
+    send(&mut world, "t", 0, 1);
+    let now = world.now.plus(Duration::from_secs(1));
+    world.engine.step(now);
+    world.cut();
+    assert_eq!(world.engine.deadline(now), Some(now));
+}
+
 /// A random life: drops, refusals, pieces of bytes, moves, and a random producer.
 fn random_life(seed: u64, permanent: bool, delivery_timeout: Duration) {
     let mut dice = Dice(seed);
