@@ -99,19 +99,22 @@ fn moves() -> Vec<Seed> {
     let group = state.view().partitions().next().expect("it has a topic").group;
     let to = |nodes: [u32; 3]| {
         let places = nodes.into_iter().map(|node| (NodeId(node), ShardId(0))).collect();
-        Reshape::Assign(vec![(group, Assignment { places, is_single: None })])
+        Command::from(Reshape::Assign(vec![(group, Assignment { places, is_single: None })]))
     };
     let member = Member { id: NodeId(4), directory: Uuid::from_u128(0x44), ..members()[0] };
+    let arrives = Announcement { node: member.id, directory: member.directory, ..announcement() };
+    let join = Reshape::Join(Join { member, peers: arrives.addresses.peers.clone(), takes_share: true });
     let commands = [
-        ("join", Reshape::Join(Join { member, peers: announcement().addresses.peers, takes_share: true })),
+        ("join", join.into()),
+        ("arrives", Command::Announce(arrives)),
         ("assign", to([4, 2, 3])),
-        ("finish", Reshape::FinishMoves(vec![(group, 5)])),
+        ("finish", Reshape::FinishMoves(vec![(group, 6)]).into()),
         ("assign-again", to([4, 2, 1])),
-        ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into())),
+        ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into()).into()),
     ];
     let mut seeds = Vec::new();
     for (index, (name, command)) in (4..).zip(commands) {
-        let bytes = Command::from(command).encode();
+        let bytes = command.encode();
         state.apply(index, &bytes).expect("it fits the state");
         seeds.push(seed("metadata_command", name, bytes));
     }
