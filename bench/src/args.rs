@@ -112,7 +112,7 @@ Examples:
 Examples:
   flumen bench cluster --rounds 11
   flumen bench cluster --rounds 90 --dir /mnt/disk
-  flumen bench cluster --grow --rounds 80
+  flumen bench cluster --grow --rounds 50
   flumen bench cluster --only kill_leader,isolate --seed 7
   flumen bench cluster --previous /opt/flumen-1/flumen --only upgrade --rounds 2")]
     Cluster {

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
-#[allow(dead_code)]
+#[allow(dead_code, unreachable_pub)]
 #[path = "librdkafka/face.rs"]
 mod face;
 #[path = "../../node/tests/common/packed_files.rs"]

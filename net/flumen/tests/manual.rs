@@ -80,6 +80,18 @@ fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
 }
 
 #[test]
+fn three_nodes_on_one_machine_lose_nothing_by_a_kill_when_that_is_pasted() {
+    let directory = tempfile::tempdir().unwrap();
+    const BOUNDED: &str = "sleep() { [ $SECONDS -lt 120 ] || exit 1; command sleep $1; }";
+    // At an address of its own, where these ports are free.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let block =
+        blocks("docs/cluster.md", "sh")[0].replace("127.0.0.1", &format!("127.77.{high}.{}", low | 1));
+    let script = format!("trap 'kill $(jobs -rp); wait' EXIT\n{BOUNDED}\n{block}");
+    assert_says(&shell(&script, directory.path()).output().unwrap(), 0, "\n2000\n");
+}
+
+#[test]
 fn links_files_verbs_and_flags_that_a_page_names_are_there() {
     let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|page| page.unwrap().path());
     for page in pages.chain([root().join("README.md")]) {
@@ -132,7 +144,9 @@ fn messages_exit_codes_and_figures_are_quoted_as_they_are() {
     }
     let (readme, all) = (read("README.md"), read("docs/performance.md"));
     let figures = readme.split("## ").find(|part| part.starts_with("Figures")).unwrap();
-    for row in figures.lines().filter(|row| row.starts_with("| ")).skip(1) {
+    let rows: Vec<_> = figures.lines().filter(|row| row.starts_with("| ")).skip(1).collect();
+    assert!(rows.len() == 5 && all.contains("`bench/peers/run"), "five figures, and how they were made");
+    for row in rows {
         assert!(all.lines().any(|whole| row.split('|').all(|cell| whole.contains(cell.trim()))), "{row}");
     }
 }
