@@ -13,6 +13,8 @@ use common::{Node, flumen, said};
 use flumen_client::blocking::Client;
 use flumen_client::{Record, Settings, SubscriberSettings};
 use packed_files::opened;
+use rdkafka::Message;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -140,19 +142,35 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
     (Node::try_run(command, data).unwrap(), peer)
 }
 
-/// Has librdkafka write numbers for as long as something else is done, and says how many.
+/// Has librdkafka write numbers for as long as something else is done, and says how many. A member of a group misses none.
 fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + Send) -> (T, usize) {
     let producer: BaseProducer = face::config(kafka, &[("enable.idempotence", "true")]).create().unwrap();
+    let member: BaseConsumer =
+        face::config(kafka, &[("group.id", "g"), ("auto.offset.reset", "earliest")]).create().unwrap();
+    member.subscribe(&[topic]).unwrap();
+    let mut next = 0;
+    let mut read = || {
+        while let Some(message) = member.poll(Duration::ZERO) {
+            // The others are nodes that have gone, which it only tells of.
+            let Ok(message) = message else { continue };
+            assert!(message.offset() <= next, "the group has passed over offset {next}");
+            next = next.max(message.offset() + 1);
+        }
+        next as usize
+    };
     std::thread::scope(|scope| {
         let (work, mut count) = (scope.spawn(work), 0);
         while !work.is_finished() {
             producer.send(BaseRecord::<(), _>::to(topic).partition(0).payload(&count.to_string())).unwrap();
             producer.poll(Duration::ZERO);
+            read();
             std::thread::sleep(Duration::from_millis(2));
             count += 1;
         }
         producer.flush(face::PATIENCE).unwrap();
-        (work.join().unwrap(), count)
+        let done = work.join().unwrap();
+        common::until("the group has read everything", || read() == count);
+        (done, count)
     })
 }
 
