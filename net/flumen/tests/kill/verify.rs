@@ -90,7 +90,8 @@ fn positions(admin: &mut Admin, ledger: &Ledger, sure: &[Sure]) {
         kept.into_iter().map(|(_, number, position)| (number.0 as usize, position.offset.0)).collect();
     for (partition, part) in ledger.parts().iter().enumerate() {
         let position = kept.get(&partition).copied().unwrap_or_default();
-        let possible = sure[partition].position..=part.position.asked;
+        // A reader that a trim has overtaken commits the log start, also before it knows where that is.
+        let possible = sure[partition].position..=part.position.asked.max(part.trimmed.asked);
         assert!(possible.contains(&position), "partition {partition}: position {position}, not {possible:?}");
     }
 }
