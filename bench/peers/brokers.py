@@ -8,7 +8,7 @@ import socket
 import subprocess
 import time
 
-KAFKA_VERSION = "4.3.1"
+KAFKA_VERSION, NATS_VERSION = "4.3.1", "2.15.3"
 HERE = os.path.dirname(os.path.realpath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")
@@ -68,6 +68,7 @@ class Brokers:
                 process.wait(PATIENCE_SECONDS)
             except subprocess.TimeoutExpired:
                 process.kill()
+                process.wait()
 
 
 class Kafka(Brokers):
@@ -99,6 +100,7 @@ class Kafka(Brokers):
 
 class Flumen(Brokers):
     def start(self, binary, directory, nodes, settings=()):
+        self.binary, self.directory = binary, directory
         free = free_ports(2 * nodes)
         peers, kafkas = free[:nodes], free[nodes:]
         form = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(peers, 1))
@@ -137,6 +139,25 @@ class Nats(Brokers):
         wait_for(self.processes[0], port, output.name)
 
 
+class Iggy(Brokers):
+    """One server of Apache Iggy. As it comes it acks from its own memory, and writes when 1,024 records or 1 MiB have
+    gathered; `enforce_fsync` flushes only those writes, so with `syncs` it also writes for every request."""
+
+    def start(self, binary: str, directory: str, syncs: bool) -> None:
+        [port] = free_ports(1)
+        self.address = f"127.0.0.1:{port}"
+        os.makedirs(directory)
+        settings = {"SYSTEM_PATH": f"{directory}/data", "SYSTEM_LOGGING_LEVEL": "warn", "TCP_ADDRESS": self.address}
+        settings |= {"ROOT_USERNAME": "peers", "ROOT_PASSWORD": "peers"}
+        settings |= {f"{transport}_ENABLED": "false" for transport in ("HTTP", "QUIC", "WEBSOCKET")}
+        if syncs:
+            settings |= {"SYSTEM_PARTITION_ENFORCE_FSYNC": "true", "SYSTEM_PARTITION_MESSAGES_REQUIRED_TO_SAVE": "1"}
+        environment = {f"IGGY_{name}": value for name, value in settings.items()}
+        with open(f"{directory}/output", "w") as output:
+            self.processes.append(subprocess.Popen([binary], cwd=directory, env=environment, stdout=output, stderr=output))
+        wait_for(self.processes[0], port, output.name)
+
+
 def kafka_jars() -> str:
     """The folder with Kafka's broker, which is fetched once."""
     jars = f"{TARGET}/peers/kafka-{KAFKA_VERSION}"
@@ -144,6 +165,19 @@ def kafka_jars() -> str:
         maven = ["mvn", "--quiet", "--file", f"{HERE}/pom.xml", f"-Dkafka={KAFKA_VERSION}"]
         subprocess.run([*maven, "dependency:copy-dependencies", f"-DoutputDirectory={jars}"], check=True)
     return jars
+
+
+def nats_server() -> str:
+    """The path of NATS' server, once Go has built it."""
+    install = ["go", "install", f"github.com/nats-io/nats-server/v2@v{NATS_VERSION}"]
+    subprocess.run(install, check=True, env=os.environ | {"GOBIN": f"{TARGET}/peers"})
+    return f"{TARGET}/peers/nats-server"
+
+
+def go_load() -> str:
+    """The path of the load in Go, once it is built."""
+    subprocess.run(["go", "build", "-C", f"{HERE}/workers", "-o", f"{TARGET}/peers/workers", "."], check=True)
+    return f"{TARGET}/peers/workers"
 
 
 def built(program: str, *what: str) -> str:

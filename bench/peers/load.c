@@ -41,6 +41,13 @@ static int64_t now(void) {
     return time.tv_sec * SECOND + time.tv_nsec;
 }
 
+/* Of all threads of this process. */
+static double cpu_seconds(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
 static void begin(void) {
     puts("begin");
     fflush(stdout);
@@ -201,6 +208,7 @@ static void read_back(const char *address, const char *name, int partitions, lon
     static rd_kafka_message_t *found[READ_BATCH];
     int64_t began = 0, heard = now();
     long first = 0, count = 0;
+    double cpu = 0;
     while (count < records) {
         /* It waits until all that it may give are there. */
         size_t most = records - count < READ_BATCH ? records - count : READ_BATCH;
@@ -211,9 +219,10 @@ static void read_back(const char *address, const char *name, int partitions, lon
         }
         if (got > 0) count += got, heard = now();
         if (now() - heard > PATIENCE_SECONDS * SECOND) die("%ld of %ld records came", count, records);
-        if (!began && got > 0) began = now(), first = got, begin();
+        if (!began && got > 0) began = now(), first = got, cpu = cpu_seconds(), begin();
     }
-    printf("{\"records\": %ld, \"seconds\": %.3f}\n", count - first, (now() - began) / 1e9);
+    printf("{\"records\": %ld, \"seconds\": %.6f, \"client_cpu_seconds\": %.6f}\n",
+           count - first, (now() - began) / 1e9, cpu_seconds() - cpu);
 }
 
 static void *take_reports(void *producer) {

@@ -1,5 +1,6 @@
 """What was measured, as a table for people: medians of rounds, their spread, and what Flumen is held to."""
 
+from collections.abc import Iterator
 from statistics import median
 from typing import NamedTuple
 
@@ -22,6 +23,10 @@ class Figure(NamedTuple):
         return f"{short(value)}, wanted {wanted:g}{': **missed**' if missed else ''}"
 
 
+# The rounds of each broker for each figure. A broker that takes no part in it is missing; one that failed has no rounds.
+Results = dict[Figure, dict[str, dict[int, float]]]
+
+
 def short(value):
     if value >= 1e6:
         return f"{value / 1e6:.2f} M"
@@ -42,18 +47,19 @@ def ratio(figure, wanted, ours, theirs):
     return figure.judged(median(ratios), wanted) if ratios else "–"
 
 
-def rows(results):
-    """`results` has the rounds of each broker for each figure."""
-    yield ["", CACHED, FLUSHED, FLUMEN, "÷ page cache", "÷ flushed"]
-    yield ["---"] * 6
+def rows(results: Results, columns: list[str], against: dict[str, str]) -> Iterator[list[str]]:
+    """`against` has the heading of each ratio by the column that Flumen is divided by."""
+    yield ["", *columns, *against.values()]
+    yield ["---"] * (1 + len(columns) + len(against))
     for figure, brokers in results.items():
-        cached, flushed, flumen = (brokers.get(name, {}) for name in (CACHED, FLUSHED, FLUMEN))
-        ours = spread(flumen)
+        cells = {name: spread(brokers[name]) if name in brokers else "–" for name in columns}
+        flumen = brokers.get(FLUMEN, {})
         if flumen and figure.itself is not None:
-            ours = figure.judged(median(flumen.values()), figure.itself)
-        ratios = [ratio(figure, figure.cached, flumen, cached), ratio(figure, figure.flushed, flumen, flushed)]
-        yield [figure.name, spread(cached), spread(flushed), ours, *ratios]
+            cells[FLUMEN] = figure.judged(median(flumen.values()), figure.itself)
+        wanted = {CACHED: figure.cached, FLUSHED: figure.flushed}
+        ratios = [ratio(figure, wanted.get(name), flumen, brokers.get(name, {})) for name in against]
+        yield [figure.name, *cells.values(), *ratios]
 
 
-def text(results):
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in rows(results))
+def text(results: Results, columns: list[str], against: dict[str, str]) -> str:
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in rows(results, columns, against))

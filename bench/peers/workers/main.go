@@ -1,6 +1,6 @@
 // A producer and workers at one queue, all at once: `workers kafka|flumen|nats ADDR settle QUEUE WORKERS TAKE SECONDS`.
 // Each worker takes up to TAKE messages, settles them, and waits until the broker has confirmed that. Prints how many
-// were settled in a second.
+// were settled in a second. The other verbs are in streams.go; `workers nats|iggy` says which client it has.
 package main
 
 import (
@@ -42,8 +42,18 @@ type Queue struct {
 }
 
 func main() {
-	kind, address, name := os.Args[1], os.Args[2], os.Args[4]
-	workers, take, seconds := must(strconv.Atoi(os.Args[5])), must(strconv.Atoi(os.Args[6])), must(strconv.Atoi(os.Args[7]))
+	switch words := os.Args[1:]; {
+	case len(words) == 1:
+		fmt.Println(clientOf(words[0]))
+	case words[2] == "settle":
+		loadQueue(words[0], words[1], words[3], words[4:])
+	default:
+		loadStream(words[0], words[1], words[2], words[3], words[4:])
+	}
+}
+
+func loadQueue(kind, address, name string, words []string) {
+	workers, take, seconds := must(strconv.Atoi(words[0])), must(strconv.Atoi(words[1])), must(strconv.Atoi(words[2]))
 	var queue Queue
 	if kind == "nats" {
 		queue = workQueue(address, name, take)

@@ -1,0 +1,151 @@
+"""The parts of `run`: each puts one load on one broker, and gives its figures with what is wanted of Flumen's."""
+
+import contextlib
+import itertools
+import json
+import subprocess
+import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from brokers import Brokers, Flumen, Kafka
+from disk import Limit
+from table import Figure
+
+RECORD_BYTES = 256
+IDLE_SECONDS = 15
+# Longer than Kafka's controller waits for a broker, 9 s; and what one needs to be back.
+DEAD_SECONDS, RETURN_SECONDS = 14, 12
+# `flumen bench floor` measures two floors, each for this long.
+FLOOR_SECONDS = 0.5
+
+Figures = Iterator[tuple[Figure, float]]
+
+
+class Load:
+    """A program with the verbs of `load.c` against one broker, or one cluster."""
+
+    numbers = itertools.count(1)
+
+    def __init__(self, program: list[str], broker: Brokers, nodes: int, limit: Limit | None) -> None:
+        self.program, self.broker, self.nodes, self.limit = program, broker, nodes, limit
+        self.speaks_kafka = isinstance(broker, Kafka | Flumen)
+
+    def __call__(self, verb: str, topic: str, *numbers: float, meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
+        """What the load printed, and the broker's processor seconds from its "begin" to its end."""
+        words = [verb, topic, *map(str, numbers)]
+        with subprocess.Popen([*self.program, self.broker.address, *words], stdout=subprocess.PIPE, text=True) as process:
+            process.stdout.readline()
+            began = self.broker.cpu_seconds()
+            meanwhile()
+            said = process.stdout.readline()
+            ended = self.broker.cpu_seconds()
+        if process.returncode:
+            raise RuntimeError(f"{' '.join(words)} failed")
+        return json.loads(said or "{}") | {"cpu_seconds": ended - began}
+
+    def client(self) -> str:
+        return subprocess.check_output(self.program, text=True).strip()
+
+    @contextlib.contextmanager
+    def topic(self, partitions: int) -> Iterator[str]:
+        name = f"peers-{next(self.numbers)}"
+        self("create", name, partitions, self.nodes)
+        try:
+            yield name
+        finally:
+            self("delete", name)
+
+
+def bare_floor(flumen: Flumen, limit: Limit | None) -> dict[str, float]:
+    """A blocking server that does nothing but one durable write for a request, on the disk of that node."""
+    command = [flumen.binary, "bench", "floor", "--only", "floor", "--dir", flumen.directory, "--json-only"]
+    command += ["--rounds", "1", "--seconds", str(FLOOR_SECONDS)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        if limit:
+            limit.hold(process.pid)
+        said = process.stdout.read()
+    if process.returncode:
+        raise RuntimeError(f"{' '.join(command)} failed")
+    return json.loads(said)["floor"]
+
+
+def single(load: Load, options: Namespace) -> Figures:
+    """One record in flight, linger 0. The floor follows Flumen's turn at once: a disk's latency drifts."""
+    with load.topic(1) as topic:
+        found = load("single", topic, RECORD_BYTES, options.seconds)
+        floor = bare_floor(load.broker, load.limit) if isinstance(load.broker, Flumen) and load.nodes == 1 else None
+    yield Figure("one in flight: p50, µs", 1.0), found["p50_us"]
+    yield Figure("one in flight: p99, µs", 1.0), found["p99_us"]
+    yield Figure("one in flight: p99.9, µs"), found["p999_us"]
+    if floor:
+        yield Figure("bare floor of a durable ack, no broker: p50, µs"), floor["p50_us"]
+        yield Figure("bare floor of a durable ack, no broker: p99, µs"), floor["p99_us"]
+        yield Figure("one in flight ÷ bare floor, p50", itself=1.4), found["p50_us"] / floor["p50_us"]
+
+
+def bulk(load: Load, options: Namespace, partitions: int, record_bytes: int) -> Figures:
+    """All that the client gives with its defaults, and all of it read back."""
+    with load.topic(partitions) as topic:
+        sent = load("bulk", topic, record_bytes, options.seconds)
+        read = load("read", topic, partitions, sent["records"])
+    if not read["records"]:
+        raise RuntimeError("bulk wrote too few records to time their reading: give more --seconds")
+    name = f"bulk, {partitions} × {record_bytes} B"
+    cached, flushed = (1.0, None) if record_bytes == RECORD_BYTES else (0.95, 1.8)
+    yield Figure(f"{name}: records/s", cached, flushed, more_is_better=True), sent["records"] / sent["seconds"]
+    yield Figure(f"{name}: broker's CPU a record, µs"), sent["cpu_seconds"] / sent["records"] * 1e6
+    yield Figure(f"{name}: read back, records/s", 1.5, more_is_better=True), read["records"] / read["seconds"]
+    yield Figure(f"{name}: read back, broker's CPU a record, µs"), read["cpu_seconds"] / read["records"] * 1e6
+    yield Figure(f"{name}: read back, client's CPU a record, µs"), read["client_cpu_seconds"] / read["records"] * 1e6
+
+
+def many(load: Load, options: Namespace) -> Figures:
+    """Steady rates over many partitions, linger 0; latency counts from when a record was due."""
+    # Three brokers of each software are nine on this machine: with a thousand they would be busy with themselves.
+    partitions = 1000 if options.nodes == 1 else 100
+    with load.topic(partitions) as topic:
+        for rate in options.rates:
+            found = load("open", topic, partitions, RECORD_BYTES, rate, options.seconds)
+            name = f"{partitions:,} partitions, {rate:,}/s"
+            yield Figure(f"{name}: p50, ms"), found["p50_us"] / 1e3
+            yield Figure(f"{name}: p99, ms", itself=5 if rate == 5000 else None), found["p99_us"] / 1e3
+            yield Figure(f"{name}: p99.9, ms"), found["p999_us"] / 1e3
+
+
+def idle(load: Load, options: Namespace) -> Figures:
+    """2,000 consumers in 200 groups that wait for records: fetches of 5 s, heartbeats of 3 s."""
+    with load.topic(10) as topic:
+        found = load("idle", topic, 200, 10, IDLE_SECONDS)
+    percent = found["cpu_seconds"] / IDLE_SECONDS * 100
+    yield Figure("2,000 idle consumers in 200 groups: % of a core", itself=3), percent
+
+
+def killed(load: Load, options: Namespace) -> Figures:
+    """One of three brokers dies under a light load: the latest acks are those of records that were due just then."""
+    with load.topic(100) as topic:
+        found = load("open", topic, 100, RECORD_BYTES, 200, DEAD_SECONDS, meanwhile=lambda: load.broker.kill_for(DEAD_SECONDS))
+        time.sleep(RETURN_SECONDS)
+    yield Figure("100 partitions, a broker killed: p99.9, ms"), found["p999_us"] / 1e3
+
+
+class Part(NamedTuple):
+    turn: Callable[[Load, Namespace], Figures]
+    # Whether the brokers with clients of their own take part.
+    for_all: bool = False
+    once: bool = False
+
+
+PARTS = {
+    "single": [Part(single, for_all=True)],
+    "bulk": [
+        Part(partial(bulk, partitions=partitions, record_bytes=size), for_all=partitions == 1)
+        for size in (RECORD_BYTES, 1024)
+        for partitions in (1, 8)
+    ],
+    "many": [Part(many)],
+    "idle": [Part(idle, once=True)],
+    "killed": [Part(killed)],
+}
