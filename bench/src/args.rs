@@ -87,6 +87,17 @@ pub enum Verb {
     Read,
     /// From kill -9 to the first ack: with a full journal, ten times the data, many partitions.
     Restart,
+    /// Time and memory at a hundredth, a tenth and all of: 10,000 partitions, 1,000 connections that write, and 100 GB that are
+    /// written, restarted over and read. Neither may grow faster than the work.
+    #[command(after_help = "\
+Examples:
+  flumen bench growth --rounds 3 --html growth.html
+  flumen bench growth --rounds 1 --only stored --gigabytes 20")]
+    Growth {
+        /// The most that is stored.
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        gigabytes: u32,
+    },
     /// A steady open load for minutes: the far percentiles and the longest stalls with their causes.
     Soak {
         /// How long.

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod drive;
 mod fault;
 pub mod floor;
+mod growth;
 pub mod limit;
 pub mod measure;
 pub mod plan;

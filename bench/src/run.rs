@@ -4,6 +4,7 @@ use crate::args::{BenchArgs, Common, Verb};
 use crate::cluster::{self, Members};
 use crate::fault::failed;
 use crate::floor::HostEntry;
+use crate::growth;
 use crate::plan::{Ground, execute};
 use crate::report::progress::Progress;
 use crate::report::{Document, html, table};
@@ -58,6 +59,7 @@ pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
             previous.as_deref().map_or(cluster::Origin::Formed, cluster::Origin::Earlier),
             world,
         ),
+        Verb::Growth { gigabytes } => grow(&args.common, gigabytes, world),
         _ => run_verb(args, world)
             .and_then(|document| deliver(&document, &args.common).map(|()| document.claims_hold())),
     };
@@ -82,6 +84,15 @@ fn prove(common: &Common, seed: Option<u64>, origin: cluster::Origin<'_>, world:
     Ok(report.is_clean())
 }
 
+/// Runs works at three sizes and prints how time and memory grow; whether no faster than the work.
+fn grow(common: &Common, gigabytes: u32, world: &World) -> Result<bool> {
+    let report = growth::run(&Ground::prepare(common, &world.hosts)?, common, &**world.nodes()?, gigabytes)?;
+    print(if common.json_only { report.json() + "\n" } else { report.text() })?;
+    common.json.as_ref().map_or(Ok(()), |file| write(file, &(report.json() + "\n")))?;
+    common.html.as_ref().map_or(Ok(()), |file| write(file, &report.page()))?;
+    Ok(report.holds())
+}
+
 /// Runs a verb that measures and returns its document.
 pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
     let common = match args.verb {
@@ -104,10 +115,10 @@ pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
         Verb::Replicated => verbs::replicated::plan(&ground, &common, world.members()?)?,
         Verb::Restart => verbs::restart::plan(&ground, &common, world.nodes()?)?,
         Verb::Soak { minutes, rate } => verbs::soak::plan(&ground, &common, world.nodes()?, minutes, rate)?,
-        Verb::Cluster { .. } => {
+        Verb::Cluster { .. } | Verb::Growth { .. } => {
             return Err(Error::new(
                 Code::Unsupported,
-                "bench cluster measures no parts and has no such document",
+                "bench cluster and bench growth have reports of their own, and no such document",
             ));
         }
     };

@@ -120,6 +120,16 @@ fn clock_time(clock: libc::clockid_t) -> io::Result<Duration> {
     }
 }
 
+/// Bytes that this process may still write to the filesystem of a directory.
+pub(crate) fn free_bytes(dir: &std::path::Path) -> io::Result<u64> {
+    let dir = std::fs::File::open(dir)?;
+    // SAFETY: all zeros is a valid value of this plain structure.
+    let mut facts: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: the call writes to `facts` alone, which outlives it.
+    let failed = unsafe { libc::fstatvfs(dir.as_raw_fd(), &raw mut facts) } != 0;
+    if failed { Err(io::Error::last_os_error()) } else { Ok(facts.f_bavail * facts.f_frsize) }
+}
+
 /// Raises this process's limit of descriptors as far as it goes, also for the processes that it starts. Says how many
 /// that are.
 pub(crate) fn descriptors_max() -> io::Result<u64> {

@@ -49,6 +49,7 @@ use flumen_io::Host;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::Traces;
+use flumen_log::segment::SegmentDamage;
 use flumen_log::{GroupLog, LogEvents, Pieces, RollLimits, ShardLog};
 use flumen_model::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::topic::TopicSettings;
@@ -79,6 +80,8 @@ pub struct Shard<H: Host> {
     pub(crate) log: Rc<ShardLog<H>>,
     /// What recovery saw of groups that it could not put back.
     traces: Traces,
+    /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
+    unread: RefCell<BTreeMap<GroupId, SegmentDamage>>,
     /// The groups of a first view are made: whatever comes now is new.
     has_view: Cell<bool>,
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.

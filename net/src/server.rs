@@ -163,6 +163,7 @@ pub(crate) fn status_json<H: Host>(shard: &Shard<H>) -> String {
             "slow_us": written.slow_us,
         },
         "spread_bytes": stats.spread_bytes,
+        "written_once_bytes": stats.written_once_bytes,
         "checkpoints": stats.checkpoints,
         "journal_files_freed": stats.files_freed,
         "segments_rolled": stats.segments_rolled,

@@ -1,6 +1,7 @@
 //! The page of a run: one file that needs nothing else, no script, no font, no network; light and dark. It must
 //! never show a text of the run unescaped.
 
+use super::Facts;
 use super::document::{Document, PartReport};
 use super::plot::{self, Line};
 use super::units;
@@ -13,12 +14,8 @@ const PLOTTED_BYTES_MAX: f64 = 64.0 * 1024.0;
 
 /// The whole page.
 pub fn page(document: &Document) -> String {
-    let mut page = String::with_capacity(64 * 1024);
     let title = format!("flumen bench {}", escape(&document.bench));
-    let _ = write!(page, "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">");
-    let _ = write!(page, "<meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">");
-    let _ = write!(page, "<meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>");
-    let _ = write!(page, "<style>{STYLE}</style></head><body><main>");
+    let mut page = begin(&title);
     head(&mut page, document, &title);
     tiles(&mut page, document);
     notes(&mut page, document);
@@ -31,6 +28,16 @@ pub fn page(document: &Document) -> String {
     costs(&mut page, document);
     facts(&mut page, document);
     let _ = write!(page, "</main></body></html>");
+    page
+}
+
+/// A page up to its content.
+pub(crate) fn begin(title: &str) -> String {
+    let mut page = String::with_capacity(64 * 1024);
+    let _ = write!(page, "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">");
+    let _ = write!(page, "<meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">");
+    let _ = write!(page, "<meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>");
+    let _ = write!(page, "<style>{STYLE}</style></head><body><main>");
     page
 }
 
@@ -183,7 +190,7 @@ fn latencies(page: &mut String, document: &Document) {
     );
 }
 
-fn legend<P>(page: &mut String, lines: &[Line<'_, P>]) {
+pub(crate) fn legend<P>(page: &mut String, lines: &[Line<'_, P>]) {
     let _ = write!(page, "<figcaption>");
     for line in lines {
         let weight = if line.bold { " bold" } else { "" };
@@ -321,12 +328,18 @@ fn costs(page: &mut String, document: &Document) {
     );
 }
 
-fn facts(page: &mut String, document: &Document) {
-    let _ = write!(page, "<section class=\"facts\"><div><h2>Machine</h2><dl>");
-    for (name, value) in document.machine.rows() {
+pub(crate) fn machine(page: &mut String, machine: &Facts) {
+    let _ = write!(page, "<div><h2>Machine</h2><dl>");
+    for (name, value) in machine.rows() {
         let _ = write!(page, "<dt>{name}</dt><dd>{}</dd>", escape(&value));
     }
-    let _ = write!(page, "</dl></div><div><h2>Configuration</h2><dl>");
+    let _ = write!(page, "</dl></div>");
+}
+
+fn facts(page: &mut String, document: &Document) {
+    let _ = write!(page, "<section class=\"facts\">");
+    machine(page, &document.machine);
+    let _ = write!(page, "<div><h2>Configuration</h2><dl>");
     for (name, value) in &document.configuration {
         let _ = write!(page, "<dt>{}</dt><dd>{}</dd>", escape(name), escape(value));
     }

@@ -1,4 +1,4 @@
-//! Plots as inline SVG: latency by percentile on a logarithmic tail, and throughput over time. Colours come from
+//! Plots as inline SVG: latency by percentile on a logarithmic tail, throughput over time, growth. Colours come from
 //! the page's style, so that light and dark both work; it must never name a colour of its own.
 
 use super::units;
@@ -112,6 +112,26 @@ pub fn timeline(lines: &[Line<'_, f64>]) -> String {
         let slice = 1.0 / line.points.len().max(1) as f64;
         let place = |(n, per_s): (usize, &f64)| (x.at((n as f64 + 0.5) * slice), y.at(*per_s));
         path(&mut svg, line, line.points.iter().enumerate().map(place));
+    }
+    svg + "</svg>"
+}
+
+/// Multiples over sizes, both logarithmic; `name` says what a size is. All lines have the same sizes, ascending.
+pub fn growth(lines: &[Line<'_, (f64, f64)>], name: impl Fn(f64) -> String) -> String {
+    let sizes: Vec<f64> = lines.iter().take(1).flat_map(|line| line.points).map(|(size, _)| *size).collect();
+    let (Some(first), Some(last)) = (sizes.first(), sizes.last()) else { return String::new() };
+    let multiples = lines.iter().flat_map(|line| line.points).map(|(_, multiple)| multiple.max(0.01));
+    let (low, high) = multiples.fold((1f64, 1f64), |(low, high), one| (low.min(one), high.max(one)));
+    let (x, y) =
+        (Scale::x(first.log10(), last.log10()), Scale::y((low * 0.85).log10(), (high * 1.15).log10()));
+    let mut svg = open("Time and memory by size");
+    for multiple in log_ticks(low, high) {
+        rule(&mut svg, y.at(multiple.log10()), &format!("{multiple} ×"), multiple.log10().fract() == 0.0);
+    }
+    sizes.iter().for_each(|size| post(&mut svg, x.at(size.log10()), &name(*size)));
+    for line in lines {
+        let place = |(size, multiple): &(f64, f64)| (x.at(size.log10()), y.at(multiple.max(0.01).log10()));
+        path(&mut svg, line, line.points.iter().map(place));
     }
     svg + "</svg>"
 }

@@ -265,7 +265,7 @@ impl Part for CatchUp {
 }
 
 /// Reads from the first offset to what was the end, or until `over`.
-fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<Taken> {
+pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<Taken> {
     let mut reader = node.reader(topic)?;
     let mut all = Taken::default();
     let mut heard = Instant::now();

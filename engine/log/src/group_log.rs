@@ -5,7 +5,6 @@ use crate::group_state::{Damaged, GroupState};
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::Host;
-use flumen_model::batch::BatchView;
 use flumen_model::{GroupId, Offset};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Point};
 use std::cell::{Cell, Ref, RefCell};
@@ -168,21 +167,12 @@ impl<H: Host> GroupLog<H> {
             return 0;
         }
         let segments = self.segments.as_ref().expect("only data groups take batches");
-        let batch =
-            BatchView::parse(&entry.data).expect("a committed batch was validated when it was proposed");
-        let first = batch.base_offset();
-        let last = batch.last_offset();
+        let batch = BatchRef::of(entry.index.0, entry.term.0, entry.data.clone());
+        let first = Offset(batch.base_offset);
         debug_assert!(first >= state.next_offset, "offsets never run back");
         state.note_epoch(entry.term, first);
-        state.next_offset = last.plus(1);
-        segments.push(BatchRef {
-            index: entry.index.0,
-            term: entry.term.0,
-            base_offset: first.0,
-            last_offset: last.0,
-            max_timestamp: batch.max_timestamp().0,
-            bytes: entry.data.clone(),
-        });
+        state.next_offset = Offset(batch.last_offset + 1);
+        segments.push(batch);
         entry.data.len()
     }
 
@@ -198,7 +188,10 @@ impl<H: Host> GroupLog<H> {
 
     /// The log begins anew with this state. Stored records stay as they are.
     pub(crate) fn begin_anew(&self, state: GroupState) {
-        self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
+        if let Some(segments) = &self.segments {
+            segments.set_missing(&state.holes);
+            segments.replace_from(self.state().start.index.0 + 1);
+        }
         *self.state.borrow_mut() = state;
         self.forget_machine();
         self.next_life();
@@ -265,6 +258,12 @@ impl<H: Host> GroupLog<H> {
         let file_seq = self.parts_from.take().unwrap_or(file_seq);
         self.checkpoint.set(Some((file_seq, index)));
         self.spans.borrow_mut().retain(|span| span.file_seq >= file_seq || span.index_max > index);
+        self.segments.iter().for_each(|segments| segments.checkpointed(index));
+    }
+
+    /// The index that the newest durable checkpoint covers.
+    pub(crate) fn checkpoint_index(&self) -> u64 {
+        self.checkpoint.get().map_or(0, |(_, index)| index)
     }
 
     /// Whether a journal file, the oldest, still holds what only the journal has.

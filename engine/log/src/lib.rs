@@ -9,6 +9,7 @@ pub mod group_log;
 pub mod group_state;
 pub mod journal;
 pub mod recovery;
+mod reference;
 pub mod segment;
 pub mod shard_log;
 mod shortage;

@@ -4,6 +4,7 @@
 
 mod checkpoints;
 mod judge;
+mod references;
 mod replayer;
 mod replaying;
 mod traces;
@@ -12,7 +13,7 @@ mod trail;
 use crate::group_log::GroupLog;
 use crate::group_state::GroupState;
 use crate::journal::{self, Journal, JournalSpec, ScanReport};
-use crate::segment::{OpenFiles, ReadBudget};
+use crate::segment::{OpenFiles, ReadBudget, SegmentDamage};
 use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
 use checkpoints::Survey;
@@ -52,6 +53,8 @@ pub struct Recovered<H: Host> {
     pub log: Rc<ShardLog<H>>,
     /// All groups, ascending.
     pub groups: Vec<RecoveredGroup<H>>,
+    /// As [`Inspected::unread`].
+    pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -62,6 +65,8 @@ pub struct Recovered<H: Host> {
 pub struct Inspected<H: Host> {
     /// All groups, ascending.
     pub groups: Vec<Rc<GroupLog<H>>>,
+    /// The first batch of a group that the journal refers to, and that is not there.
+    pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -102,7 +107,7 @@ pub async fn recover<H: Host>(
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
-    let PutBack { groups: mut replaying, by_file, traces, report } =
+    let PutBack { groups: mut replaying, by_file, unread, traces, report } =
         put_back(host, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
@@ -114,19 +119,22 @@ pub async fn recover<H: Host>(
     let logs = replaying.iter().map(|(&id, group)| (id, group.log.clone())).collect();
     let node_dir = spec.dir.parent().expect("a shard lies in a node's directory");
     let superblock = Superblock::read(host, node_dir).await?;
-    let is_member = superblock.is_some_and(|(block, _)| block.has(Feature::Cluster));
+    let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
     let log = ShardLog::assemble(host.clone(), spec, journal, logs, by_file, budget, open_files);
-    log.is_member.set(is_member);
+    log.is_member.set(has(Feature::Cluster));
+    if has(Feature::WriteOnce) {
+        log.write_once();
+    }
     let mut groups = Vec::with_capacity(replaying.len());
     for (_, group) in replaying {
         log.adopt(&group.log);
         groups.push(group.finish());
     }
-    Ok(Recovered { log, groups, traces, report })
+    Ok(Recovered { log, groups, unread, traces, report })
 }
 
 /// What [`recover`] would find, without writing anything: for `check`. Holds in memory what the journal has and
-/// the segments have not, at most the journal's size.
+/// the segments have not, and what it refers to: at most twice the journal's size.
 ///
 /// # Errors
 /// As [`recover`].
@@ -137,18 +145,19 @@ pub async fn inspect<H: Host>(
 ) -> Result<Inspected<H>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
-    let PutBack { groups: mut replaying, traces, report, .. } =
+    let PutBack { groups: mut replaying, unread, traces, report, .. } =
         put_back(host, &spec, &open_files, replay).await?;
     for (&id, group) in &mut replaying {
         group.apply_durable(id, replay)?;
     }
     let groups = replaying.into_values().map(|group| group.log).collect();
-    Ok(Inspected { groups, traces, report })
+    Ok(Inspected { groups, unread, traces, report })
 }
 
 struct PutBack<H: Host> {
     groups: BTreeMap<GroupId, Replaying<H>>,
     by_file: BTreeMap<u64, Vec<GroupId>>,
+    unread: BTreeMap<GroupId, SegmentDamage>,
     traces: Traces,
     report: ScanReport,
 }
@@ -166,10 +175,17 @@ async fn put_back<H: Host>(
     let mut replayer = Replayer::new(host.clone(), spec.clone(), open_files, surveyed, replay)?;
     let report = journal::scan(host, &journal_spec, &mut replayer).await?;
     replayer.judge(&report.damage);
+    let unread = replayer.judge_unread();
     for (&id, group) in &replayer.groups {
         group.cross_examine(id);
     }
-    Ok(PutBack { groups: replayer.groups, by_file: replayer.by_file, traces: replayer.traces, report })
+    Ok(PutBack {
+        groups: replayer.groups,
+        by_file: replayer.by_file,
+        unread,
+        traces: replayer.traces,
+        report,
+    })
 }
 
 #[cfg(test)]

@@ -2,38 +2,41 @@
 //! committed is spread to segments off the ack path; checkpoints free the oldest journal file when few are free.
 //! It decides no offsets and no acks: durable Readys go up through [`LogEvents`].
 
+mod appends;
 mod checkpointer;
 mod copy;
 mod fill;
 mod install;
 mod large;
+mod once;
 mod open;
 mod removal;
 mod space;
 mod spreader;
 
-use crate::frames;
 use crate::group_log::GroupLog;
 use crate::group_state::{Damaged, GroupState};
-use crate::journal::{Durable, Journal, Ticket};
+use crate::journal::{Journal, Ticket};
 use crate::recovery::Lost;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_io::local::Notify;
 use flumen_model::limits::{CHUNK_BYTES, Limits};
-use flumen_model::{GroupId, Offset, PartitionNumber, Result, ShardId, TopicId};
-use flumen_replication::{Entry, EntryKind, Point, ReplicaId, Write};
+use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
+use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use uuid::Uuid;
 
+use appends::InFlight;
 pub(crate) use checkpointer::join_parts;
 pub use fill::Filling;
 pub use flumen_model::Pieces;
 pub use install::Image;
+use once::Once;
 use space::Space;
 
 /// Where a shard lies and how large it may grow.
@@ -105,50 +108,13 @@ pub struct RollLimits {
     pub segment_ms: u64,
 }
 
-/// What one journal append was for.
-enum InFlight {
-    Ready {
-        group: GroupId,
-        number: u64,
-        /// The first and the last of its entries.
-        indexes: Option<(u64, u64)>,
-    },
-    Part {
-        group: GroupId,
-    },
-    Checkpoint {
-        group: GroupId,
-        point: Point,
-    },
-    /// What the journal had of the group before is void; its log begins behind this index.
-    Anew {
-        group: GroupId,
-        index: u64,
-    },
-    /// Entries that were written before, from the first to the last.
-    Again {
-        group: GroupId,
-        indexes: Option<(u64, u64)>,
-    },
-}
-
-impl InFlight {
-    fn group(&self) -> GroupId {
-        match self {
-            InFlight::Ready { group, .. }
-            | InFlight::Part { group }
-            | InFlight::Checkpoint { group, .. }
-            | InFlight::Anew { group, .. }
-            | InFlight::Again { group, .. } => *group,
-        }
-    }
-}
-
 /// Counters of what the log did since it was opened.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogStats {
     /// Bytes written to segments.
     pub spread_bytes: u64,
+    /// Those of them that the journal only refers to.
+    pub written_once_bytes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
     /// Journal files freed.
@@ -161,13 +127,9 @@ pub struct LogStats {
     pub cached_bytes: usize,
 }
 
-/// The first and the last index of a write's entries.
-fn indexes(write: &Write) -> Option<(u64, u64)> {
-    Some((write.entries.first()?.index.0, write.entries.last()?.index.0))
-}
-
 /// One shard's log.
 pub struct ShardLog<H: Host> {
+    this: Weak<ShardLog<H>>,
     pub(crate) host: H,
     pub(crate) spec: ShardLogSpec,
     journal: Rc<Journal<H>>,
@@ -185,11 +147,12 @@ pub struct ShardLog<H: Host> {
     pub(crate) budget: Rc<ReadBudget>,
     pub(crate) open_files: Rc<OpenFiles<H>>,
     space: Space<H>,
+    once: Once,
     closing: Cell<bool>,
     /// A journal file is not free for entries that are neither applied nor replaced yet.
     awaits_commits: Cell<bool>,
-    /// Groups whose voters have changed: a start leaves all that follows to Raft, and no tool can read it before.
-    reshaped: RefCell<BTreeSet<GroupId>>,
+    /// Groups that get a checkpoint at once, however much room the journal has.
+    due: RefCell<BTreeSet<GroupId>>,
     /// The directory is known to be a cluster member's.
     pub(crate) is_member: Cell<bool>,
     /// The newest removal of a group, until it is durable.
@@ -209,7 +172,10 @@ impl<H: Host> ShardLog<H> {
         open_files: Rc<OpenFiles<H>>,
     ) -> Rc<ShardLog<H>> {
         let sequence = host.entropy();
-        Rc::new(ShardLog {
+        let is_referred = |log: &&Rc<GroupLog<H>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
+        let referred = groups.values().filter(is_referred).map(|log| log.group()).collect();
+        Rc::new_cyclic(|this| ShardLog {
+            this: this.clone(),
             host,
             spec,
             journal,
@@ -225,9 +191,10 @@ impl<H: Host> ShardLog<H> {
             budget,
             open_files,
             space: Space::default(),
+            once: Once::new(referred),
             closing: Cell::new(false),
             awaits_commits: Cell::new(false),
-            reshaped: RefCell::default(),
+            due: RefCell::default(),
             is_member: Cell::new(false),
             removal: Cell::new(None),
             stats: Cell::default(),
@@ -265,29 +232,14 @@ impl<H: Host> ShardLog<H> {
         self.spec.journal_file_bytes * self.spec.journal_files as u64
     }
 
-    /// Counts segments that went because the log start passed them.
-    pub fn note_deleted(&self, segments: usize) {
-        self.bump(|stats| stats.segments_deleted += segments as u64);
-    }
-
     /// Whether the journal has room for another append of this size.
     pub fn admits(&self, bytes: usize) -> bool {
-        self.journal.admits(bytes)
+        self.journal.admits(bytes + self.once.held_bytes.get())
     }
 
     /// Waits for the journal to free room; may wake early.
     pub async fn wait_room(&self) {
         self.room.notified().await;
-    }
-
-    /// Waits until all that is queued now is durable, or the log closes.
-    pub async fn written(&self) {
-        let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
-        while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
-            && !self.closing.get()
-        {
-            self.room.notified().await;
-        }
     }
 
     /// Whether the directory belongs to a cluster.
@@ -314,7 +266,7 @@ impl<H: Host> ShardLog<H> {
     /// member the group may come back as another replica.
     fn append_birth(&self, log: &GroupLog<H>) {
         if self.is_member.get() {
-            self.append_anew(log.group(), &log.state(), Vec::new());
+            self.append_anew(log.group(), &log.state(), Vec::new(), None);
         } else {
             self.append_state(log.group(), &log.state());
         }
@@ -368,22 +320,6 @@ impl<H: Host> ShardLog<H> {
         }
     }
 
-    /// Queues what one Ready writes as one atomic append. What need not be synced rides with the next write or the idle mark.
-    ///
-    /// # Panics
-    /// When it has a point: that is for [`ShardLog::install`].
-    pub fn write(&self, log: &GroupLog<H>, number: u64, write: &Write) {
-        assert!(write.point.is_none(), "a point is installed");
-        let group = log.group();
-        if let Some(hard_state) = write.hard_state {
-            log.set_hard_state(hard_state);
-        }
-        let (frames, indexes) = (frames::of_write(group, write), indexes(write));
-        let ticket =
-            if write.must_sync { self.journal.append(frames) } else { self.journal.append_lazy(frames) };
-        self.in_flight.borrow_mut().push_back((ticket, InFlight::Ready { group, number, indexes }));
-    }
-
     /// Somebody waits for what was written so far.
     pub fn hurry(&self) {
         self.journal.hurry();
@@ -392,8 +328,11 @@ impl<H: Host> ShardLog<H> {
     /// Takes a committed entry into the group's log and the cache.
     pub fn apply(&self, log: &Rc<GroupLog<H>>, entry: &Entry) {
         let bytes = log.apply(entry);
-        let is_reshaped = entry.kind == EntryKind::Conf && self.reshaped.borrow_mut().insert(log.group());
-        if is_reshaped || self.awaits_commits.get() {
+        if entry.kind == EntryKind::Conf {
+            // A start leaves all that follows it to Raft, and no tool can read that before.
+            self.checkpoint_soon(log.group());
+        }
+        if self.awaits_commits.get() {
             self.checkpoint_wake.notify_all();
         }
         if bytes > 0 {
@@ -435,76 +374,6 @@ impl<H: Host> ShardLog<H> {
         }
     }
 
-    /// Runs the journal's writer until [`ShardLog::close`]. An error means that a write failed: the log is
-    /// poisoned, nothing more is acked, and the process must end.
-    pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
-        let mut readys = Vec::new();
-        self.journal
-            .run_writer(|durable: Durable| {
-                self.on_durable(&durable, &*events, &mut readys);
-                events.durable(&readys);
-                readys.clear();
-                self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
-                self.room.notify_all();
-            })
-            .await
-    }
-
-    fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(GroupId, u64)>) {
-        loop {
-            let next = {
-                let mut in_flight = self.in_flight.borrow_mut();
-                if in_flight.front().is_none_or(|&(ticket, _)| ticket > durable.up_to) {
-                    break;
-                }
-                in_flight.pop_front().expect("a front was there").1
-            };
-            match next {
-                InFlight::Ready { group, number, indexes } => {
-                    self.touch(group, durable.file_seq, indexes);
-                    readys.push((group, number));
-                }
-                InFlight::Part { group } => {
-                    self.touch(group, durable.file_seq, None);
-                    if let Some(log) = self.group(group) {
-                        log.part_durable(durable.file_seq);
-                    }
-                }
-                InFlight::Checkpoint { group, point } => {
-                    self.touch(group, durable.file_seq, None);
-                    if let Some(log) = self.group(group) {
-                        log.checkpointed(durable.file_seq, point.index.0);
-                    }
-                    self.bump(|stats| stats.checkpoints += 1);
-                    events.checkpointed(group, point);
-                    self.checkpoint_wake.notify_all();
-                }
-                InFlight::Anew { group, index } => {
-                    if let Some(log) = self.group(group) {
-                        log.replaced_from(0);
-                        self.touch(group, durable.file_seq, None);
-                        log.checkpointed(durable.file_seq, index);
-                    }
-                    self.checkpoint_wake.notify_all();
-                }
-                InFlight::Again { group, indexes } => self.touch(group, durable.file_seq, indexes),
-            }
-        }
-        if self.awaits_commits.get() || self.journal.free_files() < self.free_files_wanted() {
-            self.checkpoint_wake.notify_all();
-        }
-    }
-
-    fn touch(&self, group: GroupId, file_seq: u64, indexes: Option<(u64, u64)>) {
-        let Some(log) = self.group(group) else { return };
-        if let Some((first, _)) = indexes {
-            log.replaced_from(first);
-        }
-        if log.touched(file_seq, indexes.map_or(0, |(_, last)| last)) {
-            self.by_file.borrow_mut().entry(file_seq).or_default().push(group);
-        }
-    }
-
     fn bump(&self, change: impl FnOnce(&mut LogStats)) {
         let mut stats = self.stats.get();
         change(&mut stats);
@@ -514,9 +383,16 @@ impl<H: Host> ShardLog<H> {
     /// Ends writer, spreader and checkpointer once the journal has written what it has.
     pub fn close(&self) {
         self.closing.set(true);
-        self.journal.close();
+        self.close_journal_when_free();
         self.spread_wake.notify_all();
         self.checkpoint_wake.notify_all();
         self.room.notify_all();
+    }
+
+    /// What is held for runs is written first.
+    fn close_journal_when_free(&self) {
+        if self.closing.get() && !self.once.holds_any() {
+            self.journal.close();
+        }
     }
 }

@@ -23,6 +23,8 @@ pub const ALL: &[&str] = &[
     FILE_LOST,
     DIRECTORY_DAMAGED,
     BLOCK_UNREADABLE,
+    READ_BACK,
+    NOT_READ_BACK,
 ];
 
 /// A later leader's entry took the place of a suffix.
@@ -59,6 +61,10 @@ pub(crate) const FILE_LOST: &str = "a whole file of the journal is lost";
 pub(crate) const DIRECTORY_DAMAGED: &str = "only the directory of a write is damaged";
 /// A block that the device does not give.
 pub(crate) const BLOCK_UNREADABLE: &str = "a block of the journal cannot be read";
+/// A reference whose batch is where it says.
+pub(crate) const READ_BACK: &str = "a batch that was written once is read back";
+/// One whose batch is not.
+pub(crate) const NOT_READ_BACK: &str = "a batch that was written once is not there";
 
 /// Recovery takes a way.
 pub(crate) fn take(way: &'static str) {

@@ -40,6 +40,9 @@ pub const DESCRIPTORS_OF_SHARD: u64 = 32;
 /// However few there are, so many are for connections, and for each shard's segments.
 pub const DESCRIPTORS_PART_MIN: u64 = 16;
 
+/// What a shard has on its way to the device of runs that are written once: the journal's writes queue behind them.
+pub const RUN_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
+
 /// The limits of one node's process; they may differ between nodes and between starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -50,6 +53,11 @@ pub struct Limits {
     /// A partition's batches go to its segment once they are so many bytes. Acks beside such a write are late: where
     /// it was measured, 64 KiB raised the 99th percentile of one append at a time, and 256 KiB that of many.
     pub spread_bytes: usize,
+    /// Batches of one partition that come together go straight to their segment from so many bytes on, at the price of a second
+    /// flush before their ack; 0 never.
+    pub write_once_bytes_min: usize,
+    /// Files of expired segments that a shard keeps for a moment, to write new ones into.
+    pub spare_bytes_max: u64,
     /// A segment rolls at this size unless the topic says otherwise.
     pub segment_bytes: u64,
     /// Largest record batch unless the topic says otherwise; Kafka's `message.max.bytes`.
@@ -130,6 +138,8 @@ impl Limits {
             journal_bytes: 1 << 30,
             cache_bytes: 256 << 20,
             spread_bytes: 128 * 1024,
+            write_once_bytes_min: 256 * 1024,
+            spare_bytes_max: 2 << 30,
             segment_bytes: 256 << 20,
             batch_bytes_max: 1024 * 1024 + 12,
             partitions_per_shard_max: 10_000,
@@ -174,6 +184,7 @@ impl Limits {
             journal_bytes: JOURNAL_BYTES_MIN,
             cache_bytes: 16 << 20,
             segment_bytes: 16 << 20,
+            spare_bytes_max: 64 << 20,
             disk_warn_bytes: 256 << 20,
             disk_refuse_bytes: 64 << 20,
             disk_reserve_bytes: 16 << 20,
@@ -186,6 +197,8 @@ impl Limits {
         Limits {
             cache_bytes: 256 * 1024,
             spread_bytes: CHUNK_BYTES,
+            write_once_bytes_min: 2 * BLOCK_BYTES,
+            spare_bytes_max: 2 << 20,
             read_ahead_bytes_max: 128 * 1024,
             segment_bytes: 512 * 1024,
             partitions_per_shard_max: 64,

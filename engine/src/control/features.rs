@@ -152,7 +152,9 @@ impl<H: Host> Shard<H> {
     pub(crate) async fn take_on_finalized(&self, view: &MetadataView) -> Result<()> {
         let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
         check_known(new)?;
-        for feature in Feature::finalized(new) {
+        // With the last of them there is no way back to keep open.
+        let is_final = new != 0 && Feature::finalized(!view.features()).next().is_none();
+        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::WriteOnce)) {
             while let Err(error) = self.log.take_on(feature).await {
                 tracing::error!(%error, feature = feature.what(), "the directory cannot take on yet what the cluster uses");
                 self.host.sleep(AGAIN).await;

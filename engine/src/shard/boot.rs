@@ -19,6 +19,7 @@ use flumen_io::Host;
 use flumen_io::local::Notify;
 use flumen_log::journal::ScanReport;
 use flumen_log::recovery::{self, RecoveredGroup, Replay, Traces};
+use flumen_log::segment::SegmentDamage;
 use flumen_log::{GroupLog, GroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
 use flumen_model::topic::TopicSettings;
@@ -129,6 +130,8 @@ pub struct Inspected<H: Host> {
     pub view: MetadataView,
     /// Every group, with its segments.
     pub groups: Vec<Rc<GroupLog<H>>>,
+    /// The first batch of a group that the journal refers to, and that is not there.
+    pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal's scan said.
     pub report: ScanReport,
     /// What the journal shows of groups that are not among them.
@@ -142,8 +145,8 @@ pub struct Inspected<H: Host> {
 pub async fn inspect<H: Host>(host: &H, spec: ShardLogSpec) -> Result<Inspected<H>> {
     let mut machines = Machines::new(&spec.limits);
     let found = recovery::inspect(host, spec, &mut machines).await?;
-    let (groups, traces, report) = (found.groups, found.traces, found.report);
-    Ok(Inspected { view: machines.metadata.view(), groups, report, traces })
+    let recovery::Inspected { groups, unread, traces, report } = found;
+    Ok(Inspected { view: machines.metadata.view(), groups, unread, report, traces })
 }
 
 impl<H: Host> Shard<H> {
@@ -173,6 +176,7 @@ impl<H: Host> Shard<H> {
             topic_defaults: config.topic_defaults,
             log: recovered.log,
             traces: recovered.traces,
+            unread: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
             strangers: RefCell::default(),
             seed: config.seed,

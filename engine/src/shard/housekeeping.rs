@@ -5,8 +5,8 @@ use super::Shard;
 use crate::partition::move_log_start_command;
 use crate::replicated::is_alone;
 use flumen_io::Host;
-use flumen_log::LogEvents;
 use flumen_log::segment::Repaired;
+use flumen_log::{GroupLog, LogEvents};
 use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId, UnixMillis};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -117,6 +117,11 @@ impl<H: Host> Shard<H> {
     /// Finishes, in the background, what a crash cut short: trimmed segments, emptied trash, files that nobody
     /// knows. Called once the shard follows the metadata.
     pub async fn clean_up(&self) {
+        for (group, damage) in self.unread.take().iter().filter(|(group, _)| self.partition(**group).is_ok())
+        {
+            tracing::error!(group = group.0, file = %damage.file.display(), position = damage.position, what = damage.what,
+                "acked data may be lost: the partition is read-only up to it");
+        }
         let result = self.clean_up_or_fail().await;
         if let Err(error) = result {
             tracing::warn!(%error, "left-over files stay until the next start");
@@ -144,10 +149,27 @@ impl<H: Host> Shard<H> {
             if let Some(segments) = partition.log.segments().filter(|_| !partition.closed.get()) {
                 segments.trim(&self.host, partition.log_start()).await?;
                 segments.remove_orphans(&self.host).await?;
+                if let Some(index) = segments.last_referred() {
+                    self.clean_up_behind(&partition.log, index);
+                }
             }
             self.host.yield_now().await;
         }
         Ok(())
+    }
+
+    /// The same once more for a partition whose files the journal refers to, when a checkpoint of this index has ended that.
+    fn clean_up_behind(&self, group: &Rc<GroupLog<H>>, index: u64) {
+        let (host, log, group) = (self.host.clone(), self.log.clone(), group.clone());
+        drop(self.host.spawn(async move {
+            let segments = group.segments().expect("only records are referred to");
+            if log.checkpointed_up_to(&group, index).await
+                && let Err(error) =
+                    log.trim(&group, group.log_start()).await.and(segments.remove_orphans(&host).await)
+            {
+                tracing::warn!(%error, "left-over files stay until the next start");
+            }
+        }));
     }
 
     /// Says which topics' files lie here that the metadata neither have nor had deleted.

@@ -281,16 +281,11 @@ impl<H: Host> Shard<H> {
 
     /// Lets go of stored records below a log start that has moved, in the background.
     pub(super) fn log_start_moved(&self, moved: &Rc<GroupLog<H>>, to: Offset) {
-        let (host, log, moved) = (self.host.clone(), self.log.clone(), moved.clone());
+        let (log, moved) = (self.log.clone(), moved.clone());
         // Nobody waits: what a crash leaves over is found and deleted at the next start.
         drop(self.host.spawn(async move {
-            let Some(segments) = moved.segments() else { return };
-            let before = segments.segments();
-            match segments.trim(&host, to).await {
-                Ok(()) => log.note_deleted(before.saturating_sub(segments.segments())),
-                Err(error) => {
-                    tracing::warn!(group = moved.group().0, %error, "trimmed segments are not deleted yet");
-                }
+            if let Err(error) = log.trim(&moved, to).await {
+                tracing::warn!(group = moved.group().0, %error, "trimmed segments are not deleted yet");
             }
         }));
     }

@@ -76,7 +76,7 @@ impl<H: Host> Shard<H> {
     /// To be called with every tick.
     pub(super) fn look_at_disk(&self) {
         let (now, hung_at) = (self.host.now(), &self.room.hung_at);
-        let writing_for = self.log.journal().writing_for();
+        let writing_for = self.log.writing_for();
         let hangs = writing_for > HANGS_AFTER;
         if self.room.is_slow(now, writing_for) || hangs {
             hung_at.set(Some(now));

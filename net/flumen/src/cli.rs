@@ -18,7 +18,7 @@ use cluster::ClusterCommand;
 use flumen_bench::BenchArgs;
 use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
-use node::{BackupArgs, CheckArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
+use node::{BackupArgs, CheckArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
 use records::{ConsumeArgs, ProduceArgs};
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -92,6 +92,8 @@ pub(crate) enum Command {
     Check(CheckArgs),
     /// Give up damaged records, so that the rest is served again.
     Repair(RepairArgs),
+    /// Let a data directory of an earlier version write long runs once; there is no way back.
+    Finalize(FinalizeArgs),
     /// Print the configuration that holds, where each value comes from, and what it means.
     Config(ShowConfigArgs),
     /// Look at this machine and measure its disk.

@@ -46,6 +46,7 @@ fn answer(cli: &Cli) -> Result<Exit> {
         Command::Consume(args) => return consume::run(args, &servers()?, form),
         Command::Check(args) => return check::check(args, form),
         Command::Repair(args) => return check::repair(args, form),
+        Command::Finalize(args) => check::finalize(args, form)?,
         other => unreachable!("{other:?} is not a verb of this room"),
     }
     Ok(Exit::Ok)

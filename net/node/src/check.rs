@@ -1,5 +1,5 @@
 //! `check`: what a stopped node's directory holds, and everything in it that is damaged, with file and position.
-//! Reads only; memory is bounded by the journal's size.
+//! Reads only; memory is bounded by twice the journal's size.
 
 use crate::backup::Label;
 use crate::directory::{lock, shard_spec};
@@ -178,6 +178,7 @@ async fn add_groups<H: Host>(
             let owner = (partition.topic.clone(), partition.partition);
             let mut collector = Collector { owner, damage: &mut report.damage, lost: &mut partition.lost };
             segments.verify_from(host, &budget, partition.log_start, &mut collector).await;
+            found.unread.get(&log.group()).into_iter().for_each(|damage| collector.damaged(damage.clone()));
         }
         note_lost(&mut partition);
         add_known(report, &partition, &journal_dir);

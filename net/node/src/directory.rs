@@ -3,14 +3,15 @@
 
 use crate::NodeConfig;
 use crate::backup::label;
-use flumen_io::{Host, Lock};
+use flumen_io::{Host, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal;
-use flumen_log::superblock::{FORMAT_VERSION, Superblock};
+use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
 use flumen_model::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
 use uuid::Uuid;
 
 /// What may lie in a directory that was never formatted to the end.
@@ -156,6 +157,31 @@ pub(crate) async fn lock<H: Host>(host: &H, data: &Path) -> Result<Lock> {
     })
 }
 
+/// Has a stopped node's directory take on the formats that a new one has, on one core of a machine; false when it had them.
+///
+/// # Errors
+/// A running node has the directory, it holds none, or the disk.
+pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
+    let (say, hear) = channel();
+    let main = move |host: M::Host| async move {
+        let finalized = async {
+            if Superblock::read(&host, &data).await?.is_none() {
+                let message = format!("{} holds no node: name its data directory", data.display());
+                return Err(Error::new(Code::InvalidRequest, message));
+            }
+            let _lock = lock(&host, &data).await?;
+            let had =
+                Superblock::load(&host, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
+            Superblock::take_on(&host, &data, Feature::WriteOnce).await.map(|()| !had)
+        };
+        let _ = say.send(finalized.await);
+    };
+    machine
+        .run(vec![main])
+        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
+    hear.recv().map_err(|_| Error::new(Code::Closed, "finalizing ended without a word"))?
+}
+
 fn names_of(entries: Vec<PathBuf>) -> Vec<String> {
     let names = entries.iter().filter_map(|entry| entry.file_name());
     names.map(|name| name.to_string_lossy().into_owned()).collect()
@@ -191,7 +217,7 @@ pub(crate) async fn format<H: Host>(
         format_version: FORMAT_VERSION,
         reader_version_min: FORMAT_VERSION,
         finalized_version: FORMAT_VERSION,
-        features: 0,
+        features: if config.limits.write_once_bytes_min > 0 { Feature::WriteOnce as u64 } else { 0 },
         directory_id: uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid(),
         cluster_id: Uuid::nil(),
         node_name,

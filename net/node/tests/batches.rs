@@ -249,11 +249,12 @@ fn roomy(limits: &mut Limits) {
     *limits = Limits { journal_bytes: 96 << 20, ..Limits::small() };
 }
 
+/// Beside what every new directory has.
 fn features(world: &MemWorld) -> u64 {
     let (tx, rx) = std::sync::mpsc::channel();
     let main = move |host: MemHost| async move {
         let block = Superblock::load(&host, Path::new("/data")).await.unwrap().unwrap();
-        tx.send(block.features).unwrap();
+        tx.send(block.features & !(flumen_log::superblock::Feature::WriteOnce as u64)).unwrap();
     };
     let machine = flumen_io::mem::MemMachine::new(world.clone(), 1);
     flumen_io::Machine::run(machine, vec![main]).unwrap();

@@ -49,10 +49,10 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
     life(&MemWorld::new(), node(&[], false), client);
 }
 
-/// What a version must know that opens the directory of the running node.
+/// What a version must know that opens the directory of the running node, beside what every new one has.
 async fn formats_taken_on(host: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(host, &config(1).data).await.unwrap().unwrap();
-    superblock.features
+    superblock.features & !(flumen_log::superblock::Feature::WriteOnce as u64)
 }
 
 /// What the tests want of a Kafka client.

@@ -4,8 +4,9 @@
 use super::promise::{Findings, Promise};
 use std::time::Duration;
 
-/// Percent of the journals' bytes: they are read twice; their heads and the newest blocks of segments come on top.
-const READ_PERCENT_MAX: u64 = 250;
+/// Percent of the journals' bytes: they are read twice, and as much once that they refer to; their heads and the newest blocks of
+/// segments come on top.
+const READ_PERCENT_MAX: u64 = 350;
 /// Simulated time from the start to the first answer, on a disk and clock without faults of their own.
 const RECOVERS_WITHIN: Duration = Duration::from_secs(5);
 

@@ -26,7 +26,7 @@ impl Memory {
     }
 
     fn zeroed(len: usize) -> Memory {
-        assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
+        assert!(len > 0, "memory is not empty");
         let layout = Memory::layout(len);
         // SAFETY: the layout is not empty.
         let start = unsafe { alloc_zeroed(layout) };
@@ -42,26 +42,33 @@ impl Drop for Memory {
 }
 
 /// An aligned buffer.
-pub struct CoreBuf(Option<Memory>);
+pub struct CoreBuf {
+    memory: Option<Memory>,
+    /// At most the memory's.
+    len: usize,
+}
 
 impl CoreBuf {
     /// With what was in that memory before.
     pub(crate) fn to_fill(len: usize) -> CoreBuf {
-        let kept = POOL.with(|pool| pool.take(len));
-        CoreBuf(Some(kept.unwrap_or_else(|| Memory::zeroed(len))))
+        assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "buffers are whole blocks, not {len} bytes");
+        // Few sizes, an eighth apart at most: long writes hardly ever have the same length twice.
+        let size = len.next_multiple_of(len.next_power_of_two() / 16);
+        let kept = POOL.with(|pool| pool.take(size));
+        CoreBuf { memory: Some(kept.unwrap_or_else(|| Memory::zeroed(size))), len }
     }
 
     fn memory(&self) -> &Memory {
-        self.0.as_ref().expect("it goes with the drop only")
+        self.memory.as_ref().expect("it goes with the drop only")
     }
 }
 
 impl AsRef<[u8]> for CoreBuf {
     fn as_ref(&self) -> &[u8] {
         let memory = self.memory();
-        // SAFETY: initialised memory of this length; who changes it must borrow us mutably, and the kernel only
+        // SAFETY: initialised memory of this length at least; who changes it must borrow us mutably, and the kernel only
         // writes while an operation owns us.
-        unsafe { std::slice::from_raw_parts(memory.start.as_ptr(), memory.len) }
+        unsafe { std::slice::from_raw_parts(memory.start.as_ptr(), self.len) }
     }
 }
 
@@ -73,13 +80,13 @@ impl Buf for CoreBuf {
     fn bytes_mut(&mut self) -> &mut [u8] {
         let memory = self.memory();
         // SAFETY: as in `as_ref`, and we are borrowed mutably.
-        unsafe { std::slice::from_raw_parts_mut(memory.start.as_ptr(), memory.len) }
+        unsafe { std::slice::from_raw_parts_mut(memory.start.as_ptr(), self.len) }
     }
 }
 
 impl Drop for CoreBuf {
     fn drop(&mut self) {
-        if let Some(memory) = self.0.take() {
+        if let Some(memory) = self.memory.take() {
             // A thread that ends has no pool any more: then the memory is freed.
             let _ = POOL.try_with(|pool| pool.give(memory.len, memory));
         }
@@ -99,5 +106,12 @@ mod tests {
         let again = CoreBuf::to_fill(BLOCK_BYTES);
         assert_eq!((again.bytes().as_ptr(), again.bytes()[9]), (at, 1));
         std::thread::spawn(move || drop(again)).join().expect("it only drops");
+    }
+
+    #[test]
+    fn a_long_buffer_is_used_again_for_a_length_near_its_own() {
+        let at = CoreBuf::to_fill(245 * BLOCK_BYTES).bytes().as_ptr();
+        let again = CoreBuf::to_fill(251 * BLOCK_BYTES);
+        assert_eq!((again.bytes().as_ptr(), again.bytes().len()), (at, 251 * BLOCK_BYTES));
     }
 }

@@ -44,7 +44,7 @@ pub enum FrameKind {
     /// All frames of its group before this one are void: the log begins anew behind it, or is gone. Parts of the checkpoint
     /// that it names (in `base_offset`) outlive it.
     Reset = 11,
-    /// Reserved; no build writes it yet, and recovery refuses it.
+    /// Like a batch, of which the payload has both ends, and where the rest lies in a segment file.
     Reference = 12,
 }
 
@@ -70,7 +70,12 @@ impl FrameKind {
 
     /// A Raft entry, whose index counts in a directory's index range.
     pub fn is_entry(self) -> bool {
-        self <= FrameKind::Noop
+        self <= FrameKind::Noop || self == FrameKind::Reference
+    }
+
+    /// An entry with records, whose base offset and last offset delta are the client's.
+    pub fn has_offsets(self) -> bool {
+        matches!(self, FrameKind::Batch | FrameKind::Reference)
     }
 
     /// This kind's bit in a bitmap of kinds.
@@ -80,7 +85,7 @@ impl FrameKind {
 
     /// Whether callers may append it.
     pub(crate) fn is_callers(self) -> bool {
-        self <= FrameKind::CheckpointPart || self == FrameKind::Reset
+        !matches!(self, FrameKind::Directory | FrameKind::Mark)
     }
 }
 

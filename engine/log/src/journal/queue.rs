@@ -240,7 +240,7 @@ mod tests {
         let mut queue = Queue::default();
         assert_eq!(queue.push(of(FrameKind::CheckpointPart), false, 4096), 1);
         assert_eq!(queue.push(of(FrameKind::Reset), false, 4096), 2);
-        for kind in [FrameKind::Directory, FrameKind::Mark, FrameKind::Reference] {
+        for kind in [FrameKind::Directory, FrameKind::Mark] {
             let refused = std::panic::AssertUnwindSafe(|| queue.push(of(kind), false, 4096));
             assert!(std::panic::catch_unwind(refused).is_err(), "{kind:?}");
         }

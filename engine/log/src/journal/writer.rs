@@ -252,7 +252,7 @@ impl<H: Host> Journal<H> {
         });
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
-            if let Some(work) = state.work(wants_mark) {
+            if let Some(work) = state.failed.as_ref().map(|_| Work::Wait).or(state.work(wants_mark)) {
                 return Poll::Ready(work);
             }
             state.waker = Some(cx.waker().clone());
@@ -381,10 +381,12 @@ impl<H: Host> Journal<H> {
         self.files.borrow()[slot].clone().expect("every place of the ring that has a file is open")
     }
 
-    fn fail(&self, error: Error) {
+    /// Nothing is taken or acked any more; the writer ends with the error.
+    pub(crate) fn fail(&self, error: Error) {
         let mut state = self.state.borrow_mut();
         state.queue.clear();
-        state.failed = Some(error);
+        state.failed.get_or_insert(error);
+        state.wake();
     }
 
     /// Why the journal takes nothing any more, if a write failed.

@@ -2,6 +2,7 @@
 //! frames and decides nothing else.
 
 use super::Replay;
+use super::references::{Found, References};
 use crate::frames;
 use crate::group_state::GroupState;
 use crate::journal::{Damage, FileSpan, Frame, FrameKind, ScanVisitor, ScannedFrame};
@@ -20,6 +21,7 @@ pub(super) struct Survey<'a, R> {
     resets: BTreeMap<GroupId, Reset>,
     log_starts: BTreeMap<GroupId, Offset>,
     parts: BTreeMap<GroupId, Parts>,
+    references: References,
     file_seq: u64,
     /// What this build cannot read.
     refused: Option<Error>,
@@ -57,6 +59,8 @@ pub(super) struct Base {
     pub(super) state: Bytes,
     /// The highest log start that the journal asks for.
     pub(super) log_start: Offset,
+    /// What the journal refers to, before the checkpoint too.
+    pub(super) references: Vec<Found>,
 }
 
 impl<R: Replay> ScanVisitor for Survey<'_, R> {
@@ -67,12 +71,16 @@ impl<R: Replay> ScanVisitor for Survey<'_, R> {
     fn group(&mut self, _: Lsn, frames: &[ScannedFrame]) {
         for scanned in frames {
             let frame = &scanned.frame;
+            if frame.kind.is_entry()
+                && let Err(error) = self.references.entry(frame)
+            {
+                self.refused.get_or_insert(error);
+            }
             match frame.kind {
                 FrameKind::CheckpointPart => self.part(frame),
                 FrameKind::Checkpoint => self.checkpoint(scanned.lsn, frame),
                 FrameKind::Command => self.command(frame),
                 FrameKind::Reset => self.reset(scanned.lsn, frame),
-                FrameKind::Reference => self.refuse(frame),
                 _ => {}
             }
         }
@@ -92,6 +100,7 @@ impl<'a, R: Replay> Survey<'a, R> {
             resets: BTreeMap::new(),
             log_starts: BTreeMap::new(),
             parts: BTreeMap::new(),
+            references: References::default(),
             file_seq: 0,
             refused: None,
             replay,
@@ -103,25 +112,19 @@ impl<'a, R: Replay> Survey<'a, R> {
         for (group, log_start) in self.log_starts {
             self.bases.entry(group).and_modify(|base| base.log_start = log_start);
         }
+        self.bases.iter_mut().for_each(|(group, base)| base.references = self.references.take(*group));
         (self.bases, self.resets)
     }
 
     fn reset(&mut self, lsn: Lsn, frame: &Frame) {
         self.bases.remove(&frame.group);
         self.log_starts.remove(&frame.group);
+        self.references.take(frame.group);
         let reset = Reset { lsn, checkpoint: frame.base_offset };
         if self.parts.get(&frame.group).is_some_and(|parts| parts.sequence != reset.checkpoint) {
             self.parts.remove(&frame.group);
         }
         self.resets.insert(frame.group, reset);
-    }
-
-    fn refuse(&mut self, frame: &Frame) {
-        let message = format!(
-            "the journal keeps batches of group {} outside of itself, which this build cannot read: start a newer version",
-            frame.group
-        );
-        self.refused.get_or_insert(Error::new(Code::Unsupported, message));
     }
 
     fn command(&mut self, frame: &Frame) {
@@ -153,7 +156,10 @@ impl<'a, R: Replay> Survey<'a, R> {
                 ways::take(ways::PARTS_JOINED);
             }
             let state = join_parts(&pieces, &Bytes::copy_from_slice(&frame.payload));
-            self.bases.insert(frame.group, Base { lsn, file_seq, state, log_start: Offset(0) });
+            self.bases.insert(
+                frame.group,
+                Base { lsn, file_seq, state, log_start: Offset(0), references: Vec::new() },
+            );
         } else {
             ways::take(ways::PARTS_MISSING);
         }

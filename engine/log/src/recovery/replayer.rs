@@ -2,6 +2,7 @@
 //! the segments and the state machines, the rest waits for Raft.
 
 use super::checkpoints::{Base, Reset, restore_segments};
+use super::references::Unread;
 use super::replaying::Replaying;
 use super::{Replay, Traces};
 use crate::frames;
@@ -20,13 +21,17 @@ use std::rc::Rc;
 
 /// The second pass: frames behind each group's checkpoint, in journal order.
 pub(super) struct Replayer<'a, H: Host, R: Replay> {
-    host: H,
+    pub(super) host: H,
     spec: ShardLogSpec,
     pub(super) groups: BTreeMap<GroupId, Replaying<H>>,
-    resets: BTreeMap<GroupId, Reset>,
+    pub(super) resets: BTreeMap<GroupId, Reset>,
     pub(super) by_file: BTreeMap<u64, Vec<GroupId>>,
     pub(super) traces: Traces,
     unspread: Vec<Rc<GroupLog<H>>>,
+    /// The frames of a write with references, until they can be read back.
+    waiting: Vec<ScannedFrame>,
+    /// Why the reference that is being put back has no batch.
+    pub(super) unread: Option<Unread>,
     cached_bytes: usize,
     file_seq: u64,
     error: Option<Error>,
@@ -39,9 +44,12 @@ impl<H: Host, R: Replay> ScanVisitor for Replayer<'_, H, R> {
     }
 
     fn group(&mut self, _: Lsn, frames: &[ScannedFrame]) {
+        if frames.iter().any(|scanned| scanned.frame.kind == FrameKind::Reference) {
+            return self.waiting.extend_from_slice(frames);
+        }
         for scanned in frames {
             if self.error.is_none() {
-                self.error = self.frame(scanned.lsn, self.file_seq, &scanned.frame).err();
+                self.error = self.frame(scanned.lsn, &scanned.frame).err();
             }
         }
     }
@@ -52,10 +60,11 @@ impl<H: Host, R: Replay> ScanVisitor for Replayer<'_, H, R> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
-        if self.cached_bytes > self.spec.limits.cache_bytes {
-            self.spread_all().await?;
+        for scanned in std::mem::take(&mut self.waiting) {
+            self.read_back(scanned).await?;
+            self.spread_if_much().await?;
         }
-        Ok(())
+        self.spread_if_much().await
     }
 }
 
@@ -76,6 +85,11 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
                 true => None,
                 false => Some(restore_segments(&spec, open_files, id, &state, base.log_start)?),
             };
+            for (index, term, spot) in
+                base.references.into_iter().filter(|(index, ..)| *index > state.start.index.0)
+            {
+                segments.iter().for_each(|segments| segments.restore_reference(index, term, spot));
+            }
             let log = Rc::new(GroupLog::new(id, state, segments));
             groups.insert(id, Replaying::new(log, base.lsn, base.file_seq));
         }
@@ -88,6 +102,8 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
             by_file,
             traces,
             unspread: Vec::new(),
+            waiting: Vec::new(),
+            unread: None,
             cached_bytes: 0,
             file_seq: 0,
             error: None,
@@ -95,7 +111,8 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
         })
     }
 
-    fn frame(&mut self, lsn: Lsn, file_seq: u64, frame: &Frame) -> Result<()> {
+    pub(super) fn frame(&mut self, lsn: Lsn, frame: &Frame) -> Result<()> {
+        let file_seq = self.file_seq;
         if matches!(frame.kind, FrameKind::Directory | FrameKind::Mark) {
             return Ok(());
         }
@@ -117,6 +134,7 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
         }
         if is_entry && !group.is_alone {
             group.log.replaced_from(frame.index);
+            group.unread.take_if(|unread| unread.index >= frame.index);
         }
         if group.log.touched(file_seq, if is_entry { frame.index } else { 0 }) {
             self.by_file.entry(file_seq).or_default().push(frame.group);
@@ -159,9 +177,8 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
             group.pending.pop_back();
         }
         // A disk that lost writes and said nothing leaves two histories; what came first counts.
-        let is_stranger = group.is_alone
-            && frame.kind == FrameKind::Batch
-            && Offset(frame.base_offset) < group.end_offset();
+        let is_stranger =
+            group.is_alone && frame.kind.has_offsets() && Offset(frame.base_offset) < group.end_offset();
         if is_stranger || (group.is_alone && frame.index > group.last_index() + 1) {
             self.jump_gap(frame)?;
         }
@@ -170,6 +187,9 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
             // Nothing will ever be applied of it.
             group.log.replaced_from(frame.index);
             return Ok(());
+        }
+        if frame.kind == FrameKind::Reference {
+            return self.pass_unread(frame);
         }
         group.proven = group.proven.max(lsn);
         let mut entry = frames::to_entry(frame).expect("the caller has asked");
@@ -182,14 +202,14 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
 
     /// Of a sole voter's log entries are missing in front of `frame`, or it does not fit to them: what is intact before the
     /// gap is served, what comes behind it is kept for the day when the loss is accepted.
-    fn jump_gap(&mut self, frame: &Frame) -> Result<()> {
+    pub(super) fn jump_gap(&mut self, frame: &Frame) -> Result<()> {
         ways::take(ways::GAP);
         let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
         group.commit = group.commit.max(group.last_index());
         self.apply_committed(frame.group)?;
         let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
         let from = group.log.high_watermark();
-        let to = if frame.kind == FrameKind::Batch { Offset(frame.base_offset) } else { from };
+        let to = if frame.kind.has_offsets() { Offset(frame.base_offset) } else { from };
         group.log.note_gap(Damaged { from, to: to.max(from) });
         let mut point = group.log.state().start.clone();
         point.index.0 = frame.index - 1;
@@ -219,7 +239,10 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
     }
 
     /// Spreads what was replayed and drops it from memory, so that recovery needs no more of it than service.
-    async fn spread_all(&mut self) -> Result<()> {
+    async fn spread_if_much(&mut self) -> Result<()> {
+        if self.cached_bytes <= self.spec.limits.cache_bytes {
+            return Ok(());
+        }
         ways::take(ways::SPREAD_MEANWHILE);
         let roll = RollLimits { segment_bytes: self.spec.limits.segment_bytes, segment_ms: u64::MAX };
         self.cached_bytes = 0;

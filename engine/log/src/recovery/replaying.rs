@@ -1,5 +1,6 @@
 //! One group while its frames go by: its log so far, what is not known to be committed, and how far it is proven.
 
+use super::references::Unread;
 use super::trail::Trail;
 use super::{RecoveredGroup, Replay};
 use crate::group_log::GroupLog;
@@ -27,6 +28,8 @@ pub(super) struct Replaying<H: Host> {
     pub(super) hard_state_proven: Lsn,
     /// Nobody else votes, so that entries are never replaced and what is durable here is committed.
     pub(super) is_alone: bool,
+    /// The first reference whose batch is not there, and that nothing has replaced.
+    pub(super) unread: Option<Unread>,
     trail: Trail,
 }
 
@@ -46,6 +49,7 @@ impl<H: Host> Replaying<H> {
             proven: base,
             hard_state_proven: base,
             is_alone,
+            unread: None,
         }
     }
 

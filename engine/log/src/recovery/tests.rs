@@ -3,6 +3,7 @@
 mod anew;
 mod freeing;
 mod histories;
+mod once;
 mod outcome;
 mod voters;
 

@@ -1,7 +1,7 @@
 //! What the journal shows of groups that have no checkpoint left. Most were removed long ago; one that should be here has
 //! lost its state, and must never be taken for new. It decides neither: only the metadata know which groups there are.
 
-use crate::journal::{Frame, FrameKind};
+use crate::journal::Frame;
 use flumen_model::{GroupId, Offset};
 use flumen_replication::{Index, ReplicaId, Term};
 use std::collections::BTreeMap;
@@ -76,7 +76,7 @@ impl Traces {
         if frame.kind.is_entry() {
             lost.index_max = lost.index_max.max(Index(frame.index));
         }
-        if frame.kind == FrameKind::Batch {
+        if frame.kind.has_offsets() {
             let last = Offset(frame.base_offset).plus(u64::from(frame.last_offset_delta));
             lost.end = lost.end.max(last.plus(1));
         }
@@ -86,6 +86,7 @@ impl Traces {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::journal::FrameKind;
     use bytes::Bytes;
 
     fn batch(group: u64, index: u64, base_offset: u64) -> Frame {

@@ -7,6 +7,7 @@ use super::entry::{ChunkMeta, ENTRY_BYTES, IndexEntry, Place};
 use super::index_file::{self, Footer, INDEX_BLOCK_ENTRIES};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
+use crate::reference::Spot;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -105,7 +106,12 @@ impl ActiveSegment {
                 && (self.first_timestamp < 0 || age_ms <= segment_ms))
     }
 
-    /// Gives a batch its place behind the last one. Its bytes are taken with [`ActiveSegment::take_blocks`].
+    /// Where a batch would lie that came now.
+    pub(crate) fn next_spot(&self, batch: &BatchRef) -> Spot {
+        Spot { segment: self.base_offset, position: self.bytes, bytes: batch.bytes.len() as u64 }
+    }
+
+    /// Gives a batch its place behind the last one. Its bytes are taken with [`ActiveSegment::take`].
     pub(crate) fn place(&mut self, batch: &BatchRef) {
         let relative = |offset: u64| {
             u32::try_from(offset - self.base_offset).expect("a segment rolls before its offsets pass 32 bits")
@@ -134,10 +140,14 @@ impl ActiveSegment {
         (pending - pending % BLOCK) as usize
     }
 
-    /// Takes the next whole blocks, which are on their way to disk, and the tail behind them.
-    pub(crate) fn take_blocks(&mut self, partition_seed: u32, blocks: &[u8], tail: Bytes) {
-        assert_eq!(blocks.len(), self.whole_blocks(), "all whole blocks are taken at once");
-        self.advance(SegmentSeed::new(partition_seed, self.base_offset), blocks);
+    /// Takes the next bytes of whole blocks, which are on disk or on their way there.
+    pub(crate) fn take(&mut self, partition_seed: u32, bytes: &[u8]) {
+        self.advance(SegmentSeed::new(partition_seed, self.base_offset), bytes);
+    }
+
+    /// Takes what is behind all whole blocks.
+    pub(crate) fn take_tail(&mut self, tail: Bytes) {
+        assert!(self.spread.is_multiple_of(BLOCK) && tail.len() < BLOCK_BYTES, "all whole blocks were taken");
         assert_eq!(self.spread + tail.len() as u64, self.bytes, "the tail is what the blocks leave over");
         assert_eq!(self.metas.len(), 1, "a tail reaches into no further chunk");
         self.tail = tail;

@@ -4,6 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
 use flumen_model::copy;
+use flumen_model::limits::BATCH_BYTES_HARD_MAX;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +118,8 @@ impl Cutter {
         }
         let length = self.carry[LENGTH_AT].try_into().map(i32::from_be_bytes).expect("four bytes");
         let missing = LENGTH_AT.end + length as usize - self.carry.len();
+        // At once: growing step by step would copy it again each time.
+        self.carry.reserve(missing.min(BATCH_BYTES_HARD_MAX));
         if piece.len() < missing {
             copy::append(&mut self.carry, &piece);
             return Ok(None);

@@ -131,11 +131,11 @@ pub async fn empty_trash<H: Host>(host: &H, files: &OpenFiles<H>, trash: &Path) 
 
 impl<H: Host> Segments<H> {
     /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash or of a fill that
-    /// failed. At boot it comes after [`Segments::trim`].
+    /// failed. At boot it comes after [`Segments::trim`]. What the journal refers to stays.
     pub async fn remove_orphans(&self, host: &H) -> Result<()> {
         let _turn = self.turn.enter(1).await;
-        if self.part.borrow().is_some() {
-            // Some are no leftovers: all of them stay until the next boot.
+        if self.part.borrow().is_some() || self.inner().retired {
+            // Some are no leftovers, or another replica's by now: all of them stay until the next boot.
             return Ok(());
         }
         let (dir, files) = (&self.spec.dir, &self.spec.open_files);
@@ -147,6 +147,7 @@ impl<H: Host> Segments<H> {
             let begun = || inner.cache.pending().next().map(|batch| batch.base_offset);
             let bases = sealed.chain(inner.active.as_ref().map(|active| active.base_offset).or_else(begun));
             bases
+                .chain(inner.ahead.segments().collect::<BTreeSet<_>>())
                 .flat_map(|base| [FileKind::Log, FileKind::Index].map(|kind| path(dir, base, kind)))
                 .collect()
         };

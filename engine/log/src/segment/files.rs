@@ -4,6 +4,7 @@
 use super::index_file::IndexBlock;
 use super::lru::Lru;
 use super::room::Shortage;
+use super::spares::Spares;
 use crate::shortage::{Lack, Refusal};
 use flumen_io::{Access, Host};
 use flumen_model::{Code, Error};
@@ -12,11 +13,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Which of a segment's two files.
+/// Which of a segment's two files, and how it is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FileKind {
     /// The batches.
     Log,
+    /// The same file, for durable writes.
+    Durable,
     /// The chunk index.
     Index,
 }
@@ -28,7 +31,7 @@ impl FileKind {
 
     fn extension(self) -> &'static str {
         match self {
-            FileKind::Log => "log",
+            FileKind::Log | FileKind::Durable => "log",
             FileKind::Index => "idx",
         }
     }
@@ -58,6 +61,7 @@ pub struct OpenFiles<H: Host> {
     next_owner: Cell<u64>,
     open_max: usize,
     pub(super) shortage: Shortage,
+    pub(super) spares: Spares,
     /// Nobody knows which names are on disk.
     pub(super) flush_failed: Cell<bool>,
 }
@@ -71,6 +75,7 @@ impl<H: Host> OpenFiles<H> {
             next_owner: Cell::new(0),
             open_max,
             shortage: Shortage::default(),
+            spares: Spares::default(),
             flush_failed: Cell::new(false),
         }
     }
@@ -127,6 +132,12 @@ impl<H: Host> OpenFiles<H> {
         let closed = self.files.borrow_mut().forget(files);
         drop(closed);
         self.blocks.borrow_mut().forget((owner, base_offset, 0)..=(owner, base_offset, u32::MAX));
+    }
+
+    /// Closes one of a segment's files.
+    pub(crate) fn close(&self, owner: u64, base_offset: u64, kind: FileKind) {
+        let closed = self.files.borrow_mut().forget((owner, base_offset, kind)..=(owner, base_offset, kind));
+        drop(closed);
     }
 
     /// Closes all files of a partition.

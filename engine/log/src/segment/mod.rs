@@ -1,9 +1,10 @@
 //! Segments: one partition's committed record batches, verbatim and packed, in files that are written once, in
 //! whole blocks, off the ack path. Here is what spreads, reads, trims and checks them. What makes a batch durable
-//! is the journal; nothing here is ever on the way of an ack, and nothing here knows what is not committed.
+//! is the journal; only long runs come here before their ack, to where they will lie, and are nobody's until they are committed.
 //! The bytes are described in `FORMAT-segments.md`.
 
 mod active;
+mod ahead;
 mod budget;
 mod cache;
 mod cut;
@@ -22,11 +23,14 @@ mod read;
 mod repair;
 mod rewrite;
 mod room;
+mod run;
 mod sealed;
 mod seed;
 mod segments;
+mod spares;
 mod spread;
 mod state;
+mod stream;
 mod sync;
 mod terms;
 mod time;
@@ -43,8 +47,10 @@ pub(crate) use delete::list;
 pub use delete::{delete_all, empty_trash, move_to_trash};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
+pub(crate) use gate::Gate;
 pub use index_file::fuzz_index;
 pub use repair::Repaired;
+pub(crate) use run::Run;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
 pub use spread::SpreadDone;
 pub use state::{SegmentsState, fuzz_state};

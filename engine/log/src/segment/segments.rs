@@ -3,6 +3,7 @@
 //! lives across a wait.
 
 use super::active::ActiveSegment;
+use super::ahead::Ahead;
 use super::cache::Cache;
 use super::files::{FileKind, OpenFiles, path};
 use super::gate::Gate;
@@ -11,8 +12,11 @@ use super::rewrite::Stretch;
 use super::sealed::SealedSegment;
 use super::state::SegmentsState;
 use super::terms::Terms;
+use crate::RollLimits;
 use bytes::Bytes;
 use flumen_io::Host;
+use flumen_io::local::Notify;
+use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +50,15 @@ pub struct BatchRef {
     pub bytes: Bytes,
 }
 
+impl BatchRef {
+    /// A batch that was validated, as the entry of an index and a term.
+    pub(crate) fn of(index: u64, term: u32, bytes: Bytes) -> BatchRef {
+        let batch = BatchView::parse(&bytes).expect("a batch was validated when it was proposed");
+        let (base_offset, last_offset) = (batch.base_offset().0, batch.last_offset().0);
+        BatchRef { index, term, base_offset, last_offset, max_timestamp: batch.max_timestamp().0, bytes }
+    }
+}
+
 /// The stored data of one partition.
 pub struct Segments<H: Host> {
     pub(super) spec: SegmentsSpec<H>,
@@ -53,6 +66,8 @@ pub struct Segments<H: Host> {
     inner: RefCell<Inner>,
     /// One at a time spreads, syncs, trims or rebuilds.
     pub(super) turn: Gate,
+    /// A run is on its way no more.
+    pub(super) landed: Notify,
     /// Records that were missing, on their way into this directory.
     pub(super) part: RefCell<Option<Rc<Segments<H>>>>,
 }
@@ -62,7 +77,7 @@ pub(super) struct Inner {
     pub(super) floor: u64,
     /// The offset behind the last batch pushed.
     pub(super) end_offset: u64,
-    /// The base offset of an active segment that takes no more batches: its file may be gone.
+    /// The base offset of an active segment that takes no more batches: its file may be gone, or has what was replaced.
     pub(super) closed: Option<u64>,
     /// Records right below these offsets are missing and may still come: a segment begins there.
     pub(super) cuts: Vec<u64>,
@@ -79,6 +94,9 @@ pub(super) struct Inner {
     /// Shared with readers, who keep what they saw while spreading goes on.
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
+    pub(super) ahead: Ahead,
+    /// What the spreader went by the last time.
+    pub(super) roll: Option<RollLimits>,
     /// Bytes that the active segment's file has reserved; none while nobody looked.
     pub(super) allocated: Option<u64>,
     /// Files written since the last sync.
@@ -141,6 +159,8 @@ impl<H: Host> Segments<H> {
             rotten: BTreeMap::new(),
             active: state.active.clone(),
             cache,
+            ahead: Ahead::default(),
+            roll: None,
             allocated: None,
             dirty: Vec::new(),
             dirty_dirs: Vec::new(),
@@ -149,7 +169,7 @@ impl<H: Host> Segments<H> {
             retired: false,
         };
         let part = RefCell::new(None);
-        Segments { spec, owner, inner: RefCell::new(inner), turn: Gate::new(1), part }
+        Segments { spec, owner, inner: RefCell::new(inner), turn: Gate::new(1), landed: Notify::new(), part }
     }
 
     pub(super) fn inner(&self) -> Ref<'_, Inner> {
@@ -175,6 +195,7 @@ impl<H: Host> Segments<H> {
         inner.end_offset = batch.last_offset + 1;
         inner.covered = (batch.index, batch.term);
         inner.terms.note(batch.index, batch.term);
+        inner.ahead.committed(batch.index);
         inner.cache.push(batch);
     }
 
@@ -341,6 +362,7 @@ impl<H: Host> Segments<H> {
         }
         let _turn = self.turn.enter(1).await;
         self.inner_mut().retired = true;
+        self.runs_landed().await;
         self.spec.open_files.forget_owner(self.owner);
     }
 

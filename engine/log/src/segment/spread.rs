@@ -5,13 +5,12 @@
 use super::active::{ActiveSegment, IndexWrite};
 use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
+use super::stream::Stream;
 use crate::RollLimits;
-use bytes::Bytes;
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, Host};
-use flumen_model::Result;
-use flumen_model::copy::copy;
 use flumen_model::limits::{CHUNK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::{Code, Result};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -39,8 +38,10 @@ struct Step<B> {
     batches: usize,
     /// Bytes of the batches.
     bytes: u64,
-    /// The whole blocks that they fill, and where these go.
-    blocks: Option<(u64, B)>,
+    /// Where the whole blocks begin that they fill.
+    position: u64,
+    /// Those of them that no run has written, and where these go.
+    blocks: Vec<(u64, B)>,
 }
 
 enum Plan<B> {
@@ -68,6 +69,7 @@ impl<H: Host> Segments<H> {
         if self.inner().retired {
             return Ok(done);
         }
+        self.inner_mut().roll = Some(roll);
         let mut left = self.inner().cache.pending_bytes() + WRITE_GROUP_BYTES_MAX as u64;
         let mut ahead = None;
         while left > 0 {
@@ -108,27 +110,33 @@ impl<H: Host> Segments<H> {
         roll: RollLimits,
     ) -> Option<Box<Step<H::Buf>>> {
         let inner = self.inner();
-        let mut parts = vec![next.tail.clone()];
-        let mut bytes = 0;
+        let mut stream: Stream = [next.tail.clone()].into_iter().collect();
+        let (mut batches, mut bytes, mut written) = (0, 0, Vec::new());
         for batch in inner.cache.pending().skip(skip) {
             let fits = bytes == 0 || bytes + batch.bytes.len() <= STEP_BYTES;
             if !fits || !inner.takes(&next, batch, roll) {
                 break;
             }
+            written.extend(inner.ahead.written(batch, next.next_spot(batch)));
             next.place(batch);
-            bytes += batch.bytes.len();
-            parts.push(batch.bytes.clone());
+            (batches, bytes) = (batches + 1, bytes + batch.bytes.len());
+            stream.push(batch.bytes.clone());
         }
         if bytes == 0 {
             return None;
         }
-        let (position, whole) = (next.spread, next.whole_blocks());
-        let mut buf = (whole > 0).then(|| host.buf_to_fill(whole));
-        let blocks = buf.as_mut().map_or(&mut [][..], Buf::bytes_mut);
-        let tail = gather(&parts, blocks);
-        next.take_blocks(self.spec.seed, blocks, tail);
-        let blocks = buf.map(|buf| (position, buf));
-        Some(Box::new(Step { next, batches: parts.len() - 1, bytes: bytes as u64, blocks }))
+        let (position, end) = (next.spread, next.spread + next.whole_blocks() as u64);
+        let mut blocks = Vec::new();
+        for there in written.into_iter().chain(std::iter::once(end..end)) {
+            if next.spread < there.start {
+                let (at, buf) = (next.spread, stream.fill(host, there.start - next.spread));
+                next.take(self.spec.seed, buf.bytes());
+                blocks.push((at, buf));
+            }
+            stream.pour(there.end - there.start, |part| next.take(self.spec.seed, part));
+        }
+        next.take_tail(stream.rest());
+        Some(Box::new(Step { next, batches, bytes: bytes as u64, position, blocks }))
     }
 
     /// Writes a step. Returns the one behind it, put together meanwhile, when there is enough for a full one.
@@ -139,17 +147,20 @@ impl<H: Host> Segments<H> {
         roll: RollLimits,
         done: &mut SpreadDone,
     ) -> Result<Option<Plan<H::Buf>>> {
-        let Step { mut next, batches, bytes, blocks } = step;
-        let Some((position, buf)) = blocks else {
+        let Step { mut next, batches, bytes, position, blocks } = step;
+        if next.spread == position {
             self.publish(next, batches);
             return Ok(None);
-        };
+        }
         let base_offset = next.base_offset;
         let file = match self.writer(host, base_offset, position).await? {
             Writer::Open(file) => file,
             Writer::Broken(what) => return self.give_up_active(host, &what, done).await.map(|()| None),
         };
         self.allocate(host, &file, base_offset, next.spread, roll.segment_bytes).await?;
+        if std::mem::take(&mut self.inner_mut().ahead.is_wanted) {
+            self.prepare_for_runs(host, &file, &next, roll).await?;
+        }
         // The index goes first: when it does not fit on the disk, no block of data was written in vain.
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
             done.bytes += write.blocks.len() as u64;
@@ -157,18 +168,39 @@ impl<H: Host> Segments<H> {
                 return self.give_up_active(host, &what, done).await.map(|()| None);
             }
         }
-        done.bytes += buf.bytes().len() as u64;
+        done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
+        let write = async {
+            for (at, buf) in blocks {
+                self.write(&file, buf, at, base_offset, FileKind::Log).await?;
+            }
+            Ok(())
+        };
         let ahead = async {
             // First the write must be on its way to the device.
             host.yield_now().await;
             let is_enough = self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
             if is_enough { self.step(host, next.clone(), batches, roll) } else { None }
         };
-        let (written, ahead) =
-            join2(self.write(&file, buf, position, base_offset, FileKind::Log), ahead).await;
+        let (written, ahead): (Result<()>, _) = join2(write, ahead).await;
         written?;
         self.publish(next, batches);
         Ok(ahead.map(Plan::Append))
+    }
+
+    /// Reserves room in front of the active segment's end, no more than the partition has shown that it takes, and lets runs in.
+    async fn prepare_for_runs(
+        &self,
+        host: &H,
+        file: &H::File,
+        active: &ActiveSegment,
+        roll: RollLimits,
+    ) -> Result<()> {
+        let lead = self.stored_bytes().min(ALLOCATE_BYTES_MAX);
+        let end = (active.spread + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
+        match self.allocate(host, file, active.base_offset, end, roll.segment_bytes).await {
+            Err(error) if error.code != Code::DiskFull => Err(error),
+            _ => self.open_for_runs(host, active.base_offset).await,
+        }
     }
 
     fn publish(&self, next: ActiveSegment, batches: usize) {
@@ -197,6 +229,10 @@ impl<H: Host> Segments<H> {
     /// Ends the active segment.
     async fn seal(&self, host: &H, active: Rc<ActiveSegment>, done: &mut SpreadDone) -> Result<()> {
         let base_offset = active.base_offset;
+        // A run may share its first block with the segment's end.
+        self.inner_mut().closed = Some(base_offset);
+        self.runs_landed().await;
+        self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
         let file = match self.writer(host, base_offset, active.spread).await? {
             Writer::Open(file) => file,
@@ -221,7 +257,8 @@ impl<H: Host> Segments<H> {
             self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
             done.bytes += block.len() as u64;
         }
-        self.cut(host, &file, base_offset, FileKind::Log, seal.segment.file_bytes()).await?;
+        let kept = self.inner().ahead.kept_bytes(base_offset).unwrap_or(0);
+        self.cut(host, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
         done.sealed += 1;
         let inner = &mut *self.inner_mut();
         inner.sealed.push(seal.segment);
@@ -273,6 +310,10 @@ impl<H: Host> Segments<H> {
     /// checkpointed.
     async fn create(&self, host: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
         self.make_dir(host).await?;
+        // Not in the place of a file that was begun: it may be open for runs.
+        if kind == FileKind::Log && self.inner().allocated.is_none() {
+            self.use_spare(host, base_offset).await;
+        }
         let path = self.path(base_offset, kind);
         let opened = match self.open(host, &path, Access::WRITE).await {
             // The topic was deleted, and a crash came before this group was told: its directory is in the trash.
@@ -376,23 +417,10 @@ impl<H: Host> Segments<H> {
 }
 
 impl Inner {
-    fn takes(&self, active: &ActiveSegment, batch: &BatchRef, roll: RollLimits) -> bool {
+    pub(super) fn takes(&self, active: &ActiveSegment, batch: &BatchRef, roll: RollLimits) -> bool {
         let is_between = |cut: &u64| active.base_offset < *cut && *cut <= batch.base_offset;
-        active.takes(batch, roll.segment_bytes, roll.segment_ms)
-            && (active.batches == 0 || !self.cuts.iter().any(is_between))
+        let is_barred =
+            || self.cuts.iter().any(is_between) || self.ahead.is_taken(batch, active.next_spot(batch));
+        active.takes(batch, roll.segment_bytes, roll.segment_ms) && (active.batches == 0 || !is_barred())
     }
-}
-
-/// Fills `blocks` from the front of the parts; what is left over is the tail, a copy of its own.
-fn gather(parts: &[Bytes], blocks: &mut [u8]) -> Bytes {
-    let mut filled = 0;
-    let mut tail = Vec::new();
-    for part in parts {
-        let now = part.len().min(blocks.len() - filled);
-        copy(&mut blocks[filled..filled + now], &part[..now]);
-        filled += now;
-        tail.extend_from_slice(&part[now..]);
-    }
-    assert_eq!(filled, blocks.len(), "there are enough bytes for the blocks");
-    Bytes::from(tail)
 }

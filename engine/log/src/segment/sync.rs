@@ -25,6 +25,11 @@ impl<H: Host> Segments<H> {
         if self.inner().retired {
             return Ok(());
         }
+        self.sync_dirty(host).await
+    }
+
+    /// The same for who has the turn.
+    pub(super) async fn sync_dirty(&self, host: &H) -> Result<()> {
         // The lists stay until all is done: when this wait is dropped, the next sync does it again.
         let (dirty, dirs) = {
             let inner = self.inner();

@@ -3,25 +3,38 @@
 
 use super::delete::remove_file;
 use super::files::FileKind;
+use super::sealed::SealedSegment;
 use super::segments::{Inner, Segments};
 use flumen_io::Host;
 use flumen_model::{Offset, Result};
+
+/// A segment that is forgotten, and whose files are still there.
+pub(super) struct Trimmed {
+    base_offset: u64,
+    /// The size of its file, if all of that is written.
+    sealed_bytes: Option<u64>,
+}
 
 impl<H: Host> Segments<H> {
     /// Forgets the segments that lie wholly below `log_start`, then deletes their files. When nothing lies at or
     /// above it, the active segment and what is in memory go too, and the next batch begins a new segment. A crash
     /// may leave files: [`Segments::remove_orphans`] finds them; a checkpoint from before may name files that are
-    /// gone: so trim again after [`Segments::restore`].
+    /// gone: so trim again after [`Segments::restore`]. Files that the journal refers to are spared until a later call.
     pub async fn trim(&self, host: &H, log_start: Offset) -> Result<()> {
         let doomed = {
             let _turn = self.turn.enter(1).await;
-            let inner = &mut *self.inner_mut();
-            if inner.retired {
+            if self.inner().retired {
                 return Ok(());
             }
-            inner.forget_below(log_start.0)
+            let doomed = self.inner_mut().doom_below(log_start.0);
+            for (base_offset, bytes) in
+                doomed.iter().filter_map(|one| Some((one.base_offset, one.sealed_bytes?)))
+            {
+                self.keep_as_spare(host, base_offset, bytes).await;
+            }
+            doomed
         };
-        for base_offset in doomed {
+        for Trimmed { base_offset, .. } in doomed {
             self.spec.open_files.forget(self.owner, base_offset);
             // The index goes last: an index without its segment is no loss, the other way round is a repair.
             for kind in [FileKind::Log, FileKind::Index] {
@@ -30,9 +43,33 @@ impl<H: Host> Segments<H> {
         }
         Ok(())
     }
+
+    /// The index of the checkpoint behind which all files can go that were spared.
+    pub(crate) fn last_spared(&self) -> Option<u64> {
+        let inner = self.inner();
+        let (ahead, spared) = (&inner.ahead, &inner.ahead.spared);
+        let waits = !spared.is_empty() && !inner.retired;
+        waits.then(|| {
+            ahead.last_into(|segment| spared.iter().any(|one| one.base_offset == segment)).unwrap_or(0)
+        })
+    }
 }
 
 impl Inner {
+    /// Forgets whole segments below an offset. Returns all forgotten ones whose files can go now.
+    fn doom_below(&mut self, log_start: u64) -> Vec<Trimmed> {
+        let passed = self.sealed.iter().take_while(|segment| segment.end_offset <= log_start);
+        // They come first among the forgotten.
+        let mut sizes = passed.map(SealedSegment::file_bytes).collect::<Vec<_>>().into_iter();
+        let forgotten = self.forget_below(log_start).into_iter();
+        let mut all = std::mem::take(&mut self.ahead.spared);
+        all.extend(forgotten.map(|base_offset| Trimmed { base_offset, sealed_bytes: sizes.next() }));
+        let doomed;
+        (doomed, self.ahead.spared) =
+            all.into_iter().partition(|one| self.ahead.kept_bytes(one.base_offset).is_none());
+        doomed
+    }
+
     /// Forgets whole segments below an offset and returns their base offsets.
     fn forget_below(&mut self, log_start: u64) -> Vec<u64> {
         let gone = self.sealed.partition_point(|segment| segment.end_offset <= log_start);

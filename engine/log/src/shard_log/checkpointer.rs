@@ -1,6 +1,7 @@
 //! Checkpoints: the oldest journal file is freed once every group that still needs it has its state written anew. It
 //! never frees a file before all that replaces it is durable.
 
+use super::appends::Append;
 use super::{InFlight, LogEvents, ShardLog};
 use crate::group_log::GroupLog;
 use crate::group_state::GroupState;
@@ -39,18 +40,24 @@ impl<H: Host> ShardLog<H> {
             .is_some_and(|segments| segments.unspread_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
     }
 
-    /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups with other voters than before get
-    /// a checkpoint at once.
+    /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups that are due get a checkpoint at once.
     pub async fn run_checkpointer(self: Rc<Self>, events: Rc<dyn LogEvents>) -> Result<()> {
         while !self.closing.get() {
-            let reshaped = self.reshaped.take();
-            let logs: Vec<_> = reshaped.into_iter().filter_map(|group| self.group(group)).collect();
+            let logs: Vec<_> = self.due.take().into_iter().filter_map(|group| self.group(group)).collect();
             self.checkpoint_all(&logs, u64::MAX, &events).await?;
-            if self.journal.free_files() >= self.free_files_wanted() || !self.free_oldest(&events).await? {
+            let is_done =
+                self.journal.free_files() >= self.free_files_wanted() || !self.free_oldest(&events).await?;
+            if is_done && self.due.borrow().is_empty() && !self.closing.get() {
                 self.checkpoint_wake.notified().await;
             }
         }
         Ok(())
+    }
+
+    pub(super) fn checkpoint_soon(&self, group: GroupId) {
+        if self.due.borrow_mut().insert(group) {
+            self.checkpoint_wake.notify_all();
+        }
     }
 
     /// Frees the oldest journal file; false when only the one being written is live.
@@ -160,9 +167,7 @@ impl<H: Host> ShardLog<H> {
     /// Queues a checkpoint: whole when it is small, else in parts that let other groups' appends between them.
     pub(super) fn append_state(&self, group: GroupId, state: &GroupState) {
         let last = self.append_parts(group, state);
-        let ticket = self.journal.append(vec![last]);
-        let point = state.start.clone();
-        self.in_flight.borrow_mut().push_back((ticket, InFlight::Checkpoint { group, point }));
+        self.append(Append::new(vec![last], InFlight::Checkpoint { group, point: state.start.clone() }));
     }
 
     /// Queues all parts of a checkpoint but the last, which it returns.
@@ -174,11 +179,10 @@ impl<H: Host> ShardLog<H> {
         let frame = |kind, part, payload| part_frame(kind, group, &point, sequence, part, payload);
         let part_bytes = PART_BYTES_MAX;
         let parts = whole.len().div_ceil(part_bytes).max(1);
-        let mut in_flight = self.in_flight.borrow_mut();
         for part in 0..parts - 1 {
             let piece = whole.slice(part * part_bytes..(part + 1) * part_bytes);
-            let ticket = self.journal.append(vec![frame(FrameKind::CheckpointPart, part as u32, piece)]);
-            in_flight.push_back((ticket, InFlight::Part { group }));
+            let frames = vec![frame(FrameKind::CheckpointPart, part as u32, piece)];
+            self.append(Append::new(frames, InFlight::Part { group }));
         }
         frame(FrameKind::Checkpoint, parts as u32 - 1, whole.slice((parts - 1) * part_bytes..))
     }

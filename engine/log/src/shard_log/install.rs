@@ -1,11 +1,12 @@
 //! A log that begins anew: what the journal had of the group before is void from then on. So a follower takes a leader's
 //! point in place of entries that nobody sends any more, and a group comes back to a shard as another replica.
 
-use super::{InFlight, LogEvents, ShardLog, indexes};
+use super::appends::{Append, indexes};
+use super::{InFlight, LogEvents, ShardLog};
 use crate::frames;
 use crate::group_log::GroupLog;
 use crate::group_state::GroupState;
-use crate::journal::{Frame, Ticket};
+use crate::journal::Frame;
 use crate::superblock::Feature;
 use bytes::Bytes;
 use flumen_io::Host;
@@ -72,21 +73,25 @@ impl<H: Host> ShardLog<H> {
         let mut state =
             GroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
-        let ticket = self.append_anew(log.group(), &state, frames::of_write(log.group(), write));
         let ready = InFlight::Ready { group: log.group(), number, indexes: indexes(write) };
-        self.in_flight.borrow_mut().push_back((ticket, ready));
+        self.append_anew(log.group(), &state, frames::of_write(log.group(), write), Some(ready));
         log.begin_anew(state);
         Ok(())
     }
 
     /// Queues a state that voids what the journal has of its group, and what follows on it, as one append. Of a large state
     /// all parts but the last go ahead; without the last they mean nothing.
-    pub(super) fn append_anew(&self, group: GroupId, state: &GroupState, behind: Vec<Frame>) -> Ticket {
+    pub(super) fn append_anew(
+        &self,
+        group: GroupId,
+        state: &GroupState,
+        behind: Vec<Frame>,
+        also: Option<InFlight>,
+    ) {
         let last = self.append_parts(group, state);
         let reset = frames::of_reset(group, last.base_offset);
-        let ticket = self.journal.append([reset, last].into_iter().chain(behind));
+        let frames = [reset, last].into_iter().chain(behind).collect();
         let anew = InFlight::Anew { group, index: state.start.index.0 };
-        self.in_flight.borrow_mut().push_back((ticket, anew));
-        ticket
+        self.append(Append { also, ..Append::new(frames, anew) });
     }
 }

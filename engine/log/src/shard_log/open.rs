@@ -1,8 +1,9 @@
 //! A group without a quorum cannot commit what it has open, and must not hold the shared journal for that: all of it is
 //! written again behind its checkpoint, and what the journal had of the group before is void.
 
+use super::appends::indexes;
 use super::checkpointer::PART_BYTES_MAX;
-use super::{InFlight, LogEvents, ShardLog, indexes};
+use super::{InFlight, LogEvents, ShardLog};
 use crate::frames;
 use crate::group_log::GroupLog;
 use crate::journal::frame_bytes;
@@ -49,9 +50,8 @@ impl<H: Host> ShardLog<H> {
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: open, ..Write::default() };
         log.next_life();
-        let ticket = self.append_anew(log.group(), &state, frames::of_write(log.group(), &write));
         let again = InFlight::Again { group: log.group(), indexes: indexes(&write) };
-        self.in_flight.borrow_mut().push_back((ticket, again));
+        self.append_anew(log.group(), &state, frames::of_write(log.group(), &write), Some(again));
         tracing::info!(
             group = log.group().0,
             entries = write.entries.len(),

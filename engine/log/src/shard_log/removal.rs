@@ -15,6 +15,8 @@ impl<H: Host> ShardLog<H> {
             log.remove();
             // Another replica of the group must not hear that these are durable.
             self.in_flight.borrow_mut().retain(|(_, what)| what.group() != group);
+            self.once.forget(group);
+            self.room.notify_all();
             let cached = log.segments().map_or(0, Segments::cached_bytes);
             tracing::debug!(group = group.0, cached, "group forgotten");
             if self.is_member.get() {
@@ -23,6 +25,7 @@ impl<H: Host> ShardLog<H> {
                 self.removal.set(Some(ticket));
             }
         }
+        self.close_journal_when_free();
         self.checkpoint_wake.notify_all();
     }
 

@@ -116,6 +116,10 @@ impl<H: Host> ShardLog<H> {
         if !self.space.short.replace(short) && short && !self.is_full() {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");
         }
+        let spare_bytes = if short || self.is_full() { 0 } else { limits.spare_bytes_max };
+        if self.once.is_on.get() {
+            self.open_files.tend_spares(&self.host, self.spec.dir.join("spare"), spare_bytes).await;
+        }
         Ok(free)
     }
 

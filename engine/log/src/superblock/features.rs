@@ -29,11 +29,15 @@ pub enum Feature {
     RenewedReplicas = 64,
     /// Nodes that join and leave, and replicas that move. Finalized like queues.
     Moves = 128,
+    /// Long runs of batches that lie in their segments alone. Each directory's own matter: nothing of it is on a wire.
+    WriteOnce = 256,
 }
 
-/// What every release reads that can be a member of a cluster: nodes need not tell each other of it.
-pub const FEATURES_OF_MEMBERS: u64 =
-    Feature::LargeBatches as u64 | Feature::SettingsAsText as u64 | Feature::Cluster as u64;
+/// What every release reads that can be a member of a cluster, or no other node ever sees: nodes need not tell each other of it.
+pub const FEATURES_OF_MEMBERS: u64 = Feature::LargeBatches as u64
+    | Feature::SettingsAsText as u64
+    | Feature::Cluster as u64
+    | Feature::WriteOnce as u64;
 
 /// Feature bits that this build knows.
 pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
@@ -65,6 +69,7 @@ impl Feature {
             Feature::Delays => "delays of queues",
             Feature::RenewedReplicas => "renewed replicas",
             Feature::Moves => "moves",
+            Feature::WriteOnce => "writing once",
         }
     }
 }
@@ -144,6 +149,9 @@ impl<H: Host> ShardLog<H> {
         let dir = self.spec.dir.parent().expect("a shard lies in a node's directory");
         Superblock::take_on(&self.host, dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
+        if feature == Feature::WriteOnce {
+            self.write_once();
+        }
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair.
+//! Flags of the verbs that work on a node's own machine: start, quickstart, config, check, repair, finalize.
 
 use super::values::{Pair, TopicPartition, existing_path, rate};
 use crate::config::Override;
@@ -234,4 +234,19 @@ pub(crate) struct RepairArgs {
     /// A partition whose damaged records are given up. May be given again.
     #[arg(long, value_name = "TOPIC/PARTITION", required = true)]
     pub(crate) accept_loss: Vec<TopicPartition>,
+}
+
+/// `flumen finalize`
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+A directory of an earlier version keeps its format, so that there is a way back: each record is written twice. After this,
+long runs of records go to the disk once, as in a new directory, and earlier versions refuse it. Nothing stored is rewritten.
+The node must be stopped; `flumen cluster finalize` does the same for all nodes of a running cluster.
+
+Examples:
+  flumen finalize /var/lib/flumen")]
+pub(crate) struct FinalizeArgs {
+    /// The data directory.
+    #[arg(value_name = "DIR", value_parser = existing_path())]
+    pub(crate) directory: PathBuf,
 }

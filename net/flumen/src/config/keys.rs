@@ -257,6 +257,11 @@ fn limits() -> Vec<Key> {
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
              commit when it never had members; Kafka's offsets.retention.minutes."),
+        key!("limits" "write_once_bytes_min", Size, limits.write_once_bytes_min,
+            "Batches of one partition that come together go straight to their segment from this size on, and not through the \
+             journal: half the writing, for one more flush before their ack. 0 never; a new directory then has the first format."),
+        key!("limits" "spare_bytes_max", Size, limits.spare_bytes_max,
+            "Files of expired segments that a shard keeps for 20 seconds, to write such batches into; none while space is short."),
         key!("limits" "fill_bytes_per_second", Size, limits.fill_bytes_per_second,
             "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
         key!("limits" "moving_bytes_max", Size, limits.moving_bytes_max,

@@ -1,7 +1,7 @@
-//! `flumen check` and `flumen repair`: a stopped node's directory, looked at and, in so many words, given up in
-//! part. The work is the node's; here is how it is asked for and told.
+//! `flumen check`, `repair` and `finalize`: a stopped node's directory, looked at, given up in part in so many words, or given
+//! today's format. The work is the node's; here is how it is asked for and told.
 
-use crate::cli::node::{CheckArgs, RepairArgs};
+use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use crate::exit::Exit;
 use crate::print::table::{Side, Table};
 use crate::print::{Form, note, units};
@@ -310,4 +310,25 @@ pub(crate) fn repair(args: &RepairArgs, form: Form) -> Result<Exit> {
     let repaired = Repaired { directory: path.to_path_buf(), accepted, lost: all_lost };
     form.answer(&repaired, Repaired::text);
     Ok(Exit::Ok)
+}
+
+/// A directory that has today's format.
+#[derive(Serialize)]
+struct Finalized {
+    directory: PathBuf,
+    changed: bool,
+}
+
+/// `flumen finalize`
+pub(crate) fn finalize(args: &FinalizeArgs, form: Form) -> Result<()> {
+    let directory = directory(&args.directory)?.to_path_buf();
+    let changed = flumen_node::finalize(machine::of_tool(false)?, directory.clone())?;
+    form.answer(&Finalized { directory, changed }, |done| {
+        let what = match done.changed {
+            true => "long runs are written once from the next start on; earlier versions no longer open it",
+            false => "nothing to do: it has today's format",
+        };
+        format!("{}: {what}\n", done.directory.display())
+    });
+    Ok(())
 }

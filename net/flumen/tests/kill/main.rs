@@ -85,7 +85,9 @@ struct Victim<'a> {
 impl Victim<'_> {
     fn command(&self) -> Command {
         let host = format!("host={}", self.host);
-        start_command_with(self.data, &self.addr.to_string(), 2, &[&host, "segment_bytes=256KiB"])
+        // The largest of the writers' batches are written once.
+        let settings = [&host, "segment_bytes=256KiB", "limits.write_once_bytes_min=32KiB"];
+        start_command_with(self.data, &self.addr.to_string(), 2, &settings)
     }
 
     /// Starts it and kills it a moment later, wherever it is then.

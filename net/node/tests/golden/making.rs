@@ -22,8 +22,13 @@ use std::time::Duration;
 type Make = fn() -> MemWorld;
 
 /// All golden directories, by name.
-pub const ALL: &[(&str, Make)] =
-    &[("closed", closed), ("killed", killed), ("turned", turned), ("damaged", damaged)];
+pub const ALL: &[(&str, Make)] = &[
+    ("closed", closed),
+    ("killed", killed),
+    ("turned", turned),
+    ("damaged", damaged),
+    ("referred", referred),
+];
 
 const SECOND: Duration = Duration::from_secs(1);
 const FOR_EVER: (&str, &str) = ("retention.ms", "-1");
@@ -231,6 +236,24 @@ fn killed() -> MemWorld {
         }
     }
     unreachable!("there is always another moment")
+}
+
+/// A node that lost its power while the journal referred to batches in a sealed and in an active segment.
+fn referred() -> MemWorld {
+    let world = formatted(config(1));
+    let client = |host: MemHost| async move {
+        let mut writer = Writer::connect(host).await;
+        writer.create("long", 1, &[FOR_EVER, ("segment.bytes", "524288")]).await;
+        for number in 0..20 {
+            writer.produce("long", 0, bulky(number, 40_000)).await;
+            writer.produce("long", 0, rich(Compression::None, number, 2, None)).await;
+        }
+        writer.host.sleep(60 * SECOND).await;
+    };
+    run_node(&world, 1, 1, config(1), |machine| machine.stop_after(3 * SECOND), client);
+    world.crash(1);
+    assert!(checked(&world).journal_bytes < 600_000, "most of it is in segments alone");
+    world
 }
 
 /// Writes to several partitions until the end of the world.

@@ -1,8 +1,8 @@
 //! Which disks have a batch for good. Goes by the journals' frames (`engine/log/FORMAT.md`), for what is acked lies there first,
-//! and by the machine's own knowledge of what a power loss could still take.
+//! or is referred to; and by the machine's own knowledge of what a power loss could still take.
 
 use flumen_io::mem::MemWorld;
-use flumen_model::batch::BatchView;
+use flumen_model::batch::BATCH_HEADER_BYTES;
 use flumen_model::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 const FRAME_HEAD_BYTES: usize = 64;
 const MAGIC: &[u8] = b"LF";
 const KIND_BATCH: u8 = 1;
+const KIND_REFERENCE: u8 = 12;
+/// Segment, position and length, in front of the head of a reference's batch.
+const SPOT_BYTES: usize = 16;
 
 /// A producer's id and the first sequence of a batch: no two batches share both, as each producer has one partition.
 pub(in crate::cluster) type BatchName = (i64, i32);
@@ -61,11 +64,29 @@ impl Disks {
         places.into_iter().flatten().any(|(path, place)| {
             let is_there = || {
                 let bytes = world.read_range(path, place.clone()).ok()?;
-                batches(&bytes).next().map(|(found, _)| found == name)
+                batches(&bytes).next().map(|(found, _)| found == name && !is_at_risk(world, &bytes))
             };
             world.is_durable(path, place.clone()).unwrap_or(false) && is_there() == Some(true)
         })
     }
+}
+
+/// Whether a frame refers to blocks that a power loss could still take. Those that a trim has taken count as they did.
+fn is_at_risk(world: &MemWorld, frame: &[u8]) -> bool {
+    if frame[7] != KIND_REFERENCE {
+        return false;
+    }
+    let (spot, ends) = frame[FRAME_HEAD_BYTES..].split_at(SPOT_BYTES);
+    let number = |at: Range<usize>| spot[at].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let (name, position, block) = (format!("{:020}.log", number(0..8)), number(8..12), BLOCK_BYTES as u64);
+    let head = position..position + BATCH_HEADER_BYTES as u64;
+    let blocks = head.end.next_multiple_of(block)..(position + number(12..16)) / block * block;
+    let is_its = |path: &PathBuf| {
+        path.ends_with(&name)
+            && world.read_range(path, head.clone()).is_ok_and(|bytes| bytes == ends[..BATCH_HEADER_BYTES])
+    };
+    let mut files = world.files().into_iter().map(|(path, _)| path).filter(is_its).peekable();
+    files.peek().is_some() && !files.any(|path| world.is_durable(path, blocks.clone()).unwrap_or(false))
 }
 
 fn is_journal(path: &Path) -> bool {
@@ -82,8 +103,11 @@ fn batches(write: &[u8]) -> impl Iterator<Item = (BatchName, Range<usize>)> + '_
         at = place.end.next_multiple_of(8);
         Some((head[7], place))
     });
-    frames.filter(|(kind, _)| *kind == KIND_BATCH).filter_map(|(_, place)| {
-        let batch = BatchView::parse(write.get(place.start + FRAME_HEAD_BYTES..place.end)?).ok()?;
-        Some(((batch.producer_id()?.0, batch.base_sequence()), place))
+    frames.filter(|(kind, _)| [KIND_BATCH, KIND_REFERENCE].contains(kind)).filter_map(|(kind, place)| {
+        let payload = write.get(place.start + FRAME_HEAD_BYTES..place.end)?;
+        let head =
+            payload.get(if kind == KIND_REFERENCE { SPOT_BYTES } else { 0 }..)?.get(..BATCH_HEADER_BYTES)?;
+        let producer = i64::from_be_bytes(head[43..51].try_into().ok()?);
+        (producer >= 0).then_some(((producer, i32::from_be_bytes(head[53..57].try_into().ok()?)), place))
     })
 }

@@ -191,7 +191,7 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
 }
 
 #[test]
-fn a_journal_that_keeps_batches_elsewhere_is_refused_with_a_sentence() {
+fn a_reference_that_this_build_cannot_read_is_refused_with_a_sentence() {
     run(&MemWorld::new(), 1, |_| async move {
         let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(GROUP, 0) };
         let mut survey = Survey::new(&Quiet);

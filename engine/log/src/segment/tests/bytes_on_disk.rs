@@ -28,7 +28,8 @@ fn known() -> ActiveSegment {
     active.place(&first);
     active.place(&second);
     let all = [&first.bytes[..], &second.bytes].concat();
-    active.take_blocks(SEED, &all[..BLOCK_BYTES], Bytes::copy_from_slice(&all[BLOCK_BYTES..]));
+    active.take(SEED, &all[..BLOCK_BYTES]);
+    active.take_tail(Bytes::copy_from_slice(&all[BLOCK_BYTES..]));
     active
 }
 

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 #[test]
 fn an_empty_partition_is_small_and_has_no_file() {
-    assert!(size_of::<Segments<MemHost>>() < 512, "{} bytes", size_of::<Segments<MemHost>>());
+    assert!(size_of::<Segments<MemHost>>() < 640, "{} bytes", size_of::<Segments<MemHost>>());
     let world = MemWorld::new();
     run(&world, 1, |host| async move {
         let segments = empty();

@@ -40,6 +40,7 @@ fn shard(number: u16) -> ShardReport {
         records_missing: 0,
         log: LogStats {
             spread_bytes: 11,
+            written_once_bytes: 7,
             checkpoints: 12,
             files_freed: 13,
             cached_bytes: 14,

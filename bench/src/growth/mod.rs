@@ -1,0 +1,66 @@
+//! `bench growth`: the same work at a hundredth, a tenth and all of a large size, each on a new node. Time and memory must grow no
+//! faster than the work.
+
+mod report;
+mod works;
+
+use report::Report;
+
+use crate::args::Common;
+use crate::fault::failed;
+use crate::plan::Ground;
+use crate::report::progress::Progress;
+use crate::subject::{Nodes, Start};
+use crate::sys;
+use flumen_model::error::{Code, Error, Result};
+use works::{GIGABYTE, Site, Work};
+
+/// The parts of the largest size that are measured.
+const PARTS: [u64; 3] = [100, 10, 1];
+/// Left free beside what is stored.
+const ROOM_BYTES: u64 = 4 * GIGABYTE;
+
+/// Runs the works that are asked for, with so many gigabytes stored at most.
+pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes: u32) -> Result<Report> {
+    let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
+    sys::descriptors_max().map_err(|error| failed("cannot allow a thousand connections", error))?;
+    let (dir, cpu) = (ground.stage.path().join("growth"), ground.stage.pins.server);
+    let site = Site { nodes, start: Start { server: None, dir, cpu, host: ground.host.name(), spins: true } };
+    let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
+    let (mut found, mut done) = (Vec::new(), 0..);
+    for round in 0..usize::from(common.rounds) {
+        for work in &works {
+            for turn in 0..PARTS.len() {
+                let size = work.largest / PARTS[(round + turn) % PARTS.len()];
+                progress.part(done.next().unwrap_or(0), round, work.name);
+                found.extend((work.run)(&site, size)?);
+                std::fs::remove_dir_all(&site.start.dir)
+                    .map_err(|error| failed("cannot remove a node's data", error))?;
+            }
+        }
+    }
+    Ok(Report::of(&found, ground.facts.clone()))
+}
+
+fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Work>> {
+    let refuse = |text: String| Err(Error::new(Code::InvalidSetting, text));
+    let mut works = works::all(stored_bytes);
+    let names: Vec<_> = works.iter().map(|work| work.name).collect();
+    if let Some(unknown) = common.only.iter().find(|name| !names.contains(&name.as_str())) {
+        return refuse(format!("bench growth has no part '{unknown}'; there are: {}", names.join(", ")));
+    }
+    if common.server.is_some() {
+        return refuse("bench growth needs a new node for each size: leave --server out".to_owned());
+    }
+    let free =
+        sys::free_bytes(&common.dir).map_err(|error| failed("cannot ask for the free space", error))?;
+    if common.wants(&["stored"]) && free < stored_bytes + stored_bytes / 8 + ROOM_BYTES {
+        let fit = free.saturating_sub(ROOM_BYTES) / 9 * 8 / GIGABYTE;
+        return refuse(format!(
+            "{} has room for --gigabytes {fit} at most: say so, or name another --dir",
+            common.dir.display()
+        ));
+    }
+    works.retain(|work| common.wants(&[work.name]));
+    Ok(works)
+}

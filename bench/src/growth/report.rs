@@ -1,0 +1,210 @@
+//! What growth has found: curves of time and memory over size, as JSON, as text and as a page. Pure.
+
+use super::works::{Found, Step};
+use crate::measure::Spread;
+use crate::report::plot::{self, Line};
+use crate::report::{Facts, html, units};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+/// Ten times the work may cost so many times as much: what is over ten is left to the machine's noise.
+const TENFOLD_MAX: f64 = 12.5;
+
+/// One size of a curve.
+#[derive(Clone, Debug, Serialize)]
+struct Point {
+    size: u64,
+    seconds: Spread,
+    resident_bytes: Spread,
+}
+
+/// One step of a work at all sizes.
+#[derive(Clone, Debug, Serialize)]
+struct Curve {
+    what: &'static str,
+    /// What its sizes count.
+    unit: &'static str,
+    points: Vec<Point>,
+    /// The largest size's as multiples of those of a tenth of it, within each round.
+    tenfold_time: Spread,
+    tenfold_memory: Spread,
+    holds: bool,
+}
+
+/// One run.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Report {
+    bench: &'static str,
+    curves: Vec<Curve>,
+    machine: Facts,
+}
+
+impl Curve {
+    /// `found` has each size once a round, in the order of the rounds.
+    fn of(step: Step, found: &[Found]) -> Option<Curve> {
+        let of_step = || found.iter().filter(|one| one.step == step);
+        let at = |size: u64| of_step().filter(move |one| one.size == size);
+        let sizes: Vec<u64> = of_step().map(|one| one.size).collect::<BTreeSet<_>>().into_iter().collect();
+        let (seconds, memory) = (|one: &Found| one.seconds, |one: &Found| one.resident_bytes as f64);
+        let point = |&size: &u64| {
+            let (seconds, resident_bytes) =
+                (Spread::of(at(size).map(seconds))?, Spread::of(at(size).map(memory))?);
+            Some(Point { size, seconds, resident_bytes })
+        };
+        let [.., tenth, largest] = sizes[..] else { return None };
+        let tenfold = |get: fn(&Found) -> f64| {
+            Spread::of(at(largest).zip(at(tenth)).map(|(much, little)| get(much) / get(little).max(1e-9)))
+        };
+        let (tenfold_time, tenfold_memory) = (tenfold(seconds)?, tenfold(memory)?);
+        let holds = tenfold_time.median.max(tenfold_memory.median) <= TENFOLD_MAX;
+        let points = sizes.iter().map(point).collect::<Option<_>>()?;
+        Some(Curve { what: step.0, unit: step.1, points, tenfold_time, tenfold_memory, holds })
+    }
+
+    fn size(&self, size: u64) -> String {
+        if self.unit == "bytes" { units::bytes(size as f64) } else { format!("{size} {}", self.unit) }
+    }
+
+    fn title(&self) -> String {
+        format!("{}: {}", self.unit, self.what)
+    }
+
+    fn verdict(&self) -> String {
+        let times = |of: Spread| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
+        let (time, memory) = (times(self.tenfold_time), times(self.tenfold_memory));
+        let verdict = if self.holds { "holds" } else { "MISSED" };
+        format!(
+            "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: {verdict}"
+        )
+    }
+
+    /// Size, time and memory of each point.
+    fn rows(&self) -> impl Iterator<Item = [String; 3]> {
+        self.points.iter().map(|Point { size, seconds, resident_bytes }| {
+            let time = format!("{:.2} s ({:.2}–{:.2})", seconds.median, seconds.min, seconds.max);
+            [self.size(*size), time, units::bytes(resident_bytes.median)]
+        })
+    }
+
+    fn section(&self, page: &mut String) {
+        let line = |get: fn(&Point) -> f64| -> Vec<(f64, f64)> {
+            let first = get(&self.points[0]).max(1e-9);
+            self.points.iter().map(|point| (point.size as f64, get(point) / first)).collect()
+        };
+        let all = [
+            ("time", line(|point| point.seconds.median)),
+            ("memory", line(|point| point.resident_bytes.median)),
+            ("work", line(|point| point.size as f64)),
+        ];
+        let lines = all.iter().zip(0..).map(|((name, points), colour)| Line {
+            name,
+            bold: colour == 0,
+            colour,
+            points,
+        });
+        let lines: Vec<_> = lines.collect();
+        let svg = plot::growth(&lines, |size| self.size(size as u64));
+        let _ = write!(
+            page,
+            "<section><h2>{}</h2><p>{}</p><figure>{svg}",
+            html::escape(&self.title()),
+            self.verdict()
+        );
+        html::legend(page, &lines);
+        let _ = write!(
+            page,
+            "</figure><table class=\"narrow\"><tr><th>size</th><th>time</th><th>memory</th></tr>"
+        );
+        for row in self.rows() {
+            let _ = write!(page, "<tr><td>{}</td></tr>", row.join("</td><td>"));
+        }
+        let _ = write!(page, "</table></section>");
+    }
+}
+
+impl Report {
+    pub(super) fn of(found: &[Found], machine: Facts) -> Report {
+        let is_first =
+            |(at, one): &(usize, &Found)| found[..*at].iter().all(|before| before.step != one.step);
+        let curves =
+            found.iter().enumerate().filter(is_first).filter_map(|(_, one)| Curve::of(one.step, found));
+        Report { bench: "growth", curves: curves.collect(), machine }
+    }
+
+    /// Whether nothing grows faster than its work.
+    pub(crate) fn holds(&self) -> bool {
+        self.curves.iter().all(|curve| curve.holds)
+    }
+
+    /// For programs.
+    pub(crate) fn json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("a report is plain data")
+    }
+
+    /// For a terminal.
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::new();
+        for curve in &self.curves {
+            let _ = writeln!(text, "{}", curve.title());
+            for [size, time, memory] in curve.rows() {
+                let _ = writeln!(text, "  {size:>18} {time:>28} {memory:>10}");
+            }
+            let _ = writeln!(text, "  {}\n", curve.verdict());
+        }
+        text
+    }
+
+    /// A page that needs nothing else.
+    pub(crate) fn page(&self) -> String {
+        let mut page = html::begin("flumen bench growth");
+        let _ = write!(
+            page,
+            "<header><h1>flumen bench growth</h1><p class=\"sub\">Medians of the rounds, as multiples of the smallest size's; \
+             both axes logarithmic.</p></header>"
+        );
+        self.curves.iter().for_each(|curve| curve.section(&mut page));
+        let _ = write!(page, "<section class=\"facts\">");
+        html::machine(&mut page, &self.machine);
+        page + "</section></main></body></html>"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three rounds of a step whose time and memory are these powers of its size; the machine is ever slower.
+    fn report(time: i32, memory: i32) -> Report {
+        let rounds = [1.0, 2.0, 40.0].into_iter().flat_map(|slow| [100, 1, 10].map(|size| (slow, size)));
+        let one = |(slow, size): (f64, u64)| Found {
+            step: Step("count", "sheep"),
+            size,
+            seconds: slow * (size as f64).powi(time),
+            resident_bytes: size.pow(memory as u32),
+        };
+        Report::of(&rounds.map(one).collect::<Vec<_>>(), Facts::default())
+    }
+
+    #[test]
+    fn what_grows_faster_than_its_work_is_missed_and_a_slow_round_is_not() {
+        assert!(report(1, 1).holds() && report(0, 0).holds());
+        assert!(!report(2, 1).holds() && !report(1, 2).holds());
+        assert!(
+            report(2, 0)
+                .text()
+                .contains("100.0 (100.0–100.0) times the time, 1.0 (1.0–1.0) times the memory")
+        );
+    }
+
+    #[test]
+    fn the_page_has_a_curve_of_time_and_one_of_memory_beside_the_work() {
+        let page = report(1, 0).page();
+        let path = |name: &str| {
+            let before = &page[..page.find(&format!("\"><title>{name}</title>")).expect("it is drawn")];
+            before.rsplit("d=\"").next().map(str::to_owned)
+        };
+        assert!(path("time") == path("work") && path("memory") != path("work"));
+        assert!(page.contains(">100 sheep</text>") && !page.contains("NaN"));
+    }
+}

@@ -1,0 +1,137 @@
+//! The works that grow: many partitions, many connections, much that is stored. Each is done to its end and timed as a whole.
+
+use crate::drive::run_count;
+use crate::subject::parts::read_to_end;
+use crate::subject::{Load, Node, Nodes, Start};
+use crate::verbs::node::SINGLE;
+use flumen_model::error::Result;
+use std::sync::Barrier;
+use std::thread;
+use std::time::Instant;
+
+pub(super) const GIGABYTE: u64 = 1_000_000_000;
+/// What each partition, and each connection, gets to write.
+const BATCHES_EACH: u64 = 32;
+const RECORDS_EACH: u64 = 500;
+
+const WIDE: Load = Load { topic: "bench-wide", records: 16, in_flight: 256, ..SINGLE };
+const CROWDED: Load = Load { topic: "bench-crowded", partitions: 16, ..SINGLE };
+/// Keeps everything, in small segments: there are sixteen times as many as with the default.
+const DEEP: Load = Load {
+    topic: "bench-deep",
+    partitions: 4,
+    records: 2048,
+    in_flight: 16,
+    keep_bytes: Some(1 << 50),
+    ..SINGLE
+};
+
+/// Where a work's node comes from. Its directory is empty when the work begins.
+pub(super) struct Site<'a> {
+    pub(super) nodes: &'a dyn Nodes,
+    pub(super) start: Start,
+}
+
+/// One step of a work at one size.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found {
+    pub(super) step: Step,
+    pub(super) size: u64,
+    pub(super) seconds: f64,
+    /// Of the node, when the step is done.
+    pub(super) resident_bytes: u64,
+}
+
+/// What is done, and what its size counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Step(pub(super) &'static str, pub(super) &'static str);
+
+/// Something to do at any size.
+pub(super) struct Work {
+    pub(super) name: &'static str,
+    pub(super) largest: u64,
+    pub(super) run: fn(&Site<'_>, u64) -> Result<Vec<Found>>,
+}
+
+pub(super) fn all(stored_bytes: u64) -> Vec<Work> {
+    vec![
+        Work { name: "partitions", largest: 10_000, run: partitions },
+        Work { name: "connections", largest: 1_000, run: connections },
+        Work { name: "stored", largest: stored_bytes, run: stored },
+    ]
+}
+
+fn found(step: Step, size: u64, began: Instant, node: &dyn Node) -> Result<Found> {
+    let seconds = began.elapsed().as_secs_f64();
+    Ok(Found { step, size, seconds, resident_bytes: node.counters()?.resident_bytes })
+}
+
+fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
+    run_count(node.producer(load)?.as_mut(), load.in_flight.into(), requests)
+}
+
+/// Kills a node, and starts it until all partitions answer and one acks.
+fn restart(
+    site: &Site<'_>,
+    node: &dyn Node,
+    load: &Load,
+    (step, size): (Step, u64),
+) -> Result<(Box<dyn Node>, Found)> {
+    node.kill()?;
+    let began = Instant::now();
+    let node = site.nodes.open(&site.start)?;
+    write(&*node, load, 1)?;
+    let restarted = found(step, size, began, &*node)?;
+    Ok((node, restarted))
+}
+
+fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
+    let (node, load) = (site.nodes.open(&site.start)?, Load { partitions: count as u32, ..WIDE });
+    let began = Instant::now();
+    write(&*node, &load, count * BATCHES_EACH)?;
+    let written = found(Step("make them, and write 128 KiB to each", "partitions"), count, began, &*node)?;
+    let (_, restarted) = restart(site, &*node, &load, (Step("restart after kill -9", "partitions"), count))?;
+    Ok(vec![written, restarted])
+}
+
+fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
+    let node = site.nodes.open(&site.start)?;
+    write(&*node, &CROWDED, 1)?;
+    // All are open before the first writes, and until the node's memory is looked at.
+    let gate = Barrier::new(count as usize + 1);
+    let writer = || {
+        let mut target = node.producer(&CROWDED);
+        gate.wait();
+        let written = target
+            .as_mut()
+            .map_err(|error| error.clone())
+            .and_then(|to| run_count(to.as_mut(), 1, RECORDS_EACH));
+        gate.wait();
+        gate.wait();
+        written
+    };
+    thread::scope(|scope| {
+        let writers: Vec<_> = (0..count).map(|_| scope.spawn(writer)).collect();
+        gate.wait();
+        let began = Instant::now();
+        gate.wait();
+        let written =
+            found(Step("each writes 500 records, one in flight", "connections"), count, began, &*node);
+        gate.wait();
+        writers
+            .into_iter()
+            .try_for_each(|writer| writer.join().expect("a panic of a writer ends the run"))?;
+        Ok(vec![written?])
+    })
+}
+
+fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Found>> {
+    let node = site.nodes.open(&site.start)?;
+    let began = Instant::now();
+    write(&*node, &DEEP, bytes.div_ceil(u64::from(DEEP.records * DEEP.record_bytes)))?;
+    let written = found(Step("write", "bytes"), bytes, began, &*node)?;
+    let (node, restarted) = restart(site, &*node, &DEEP, (Step("restart after kill -9", "bytes"), bytes))?;
+    let began = Instant::now();
+    read_to_end(&*node, DEEP.topic, || false)?;
+    Ok(vec![written, restarted, found(Step("catch up from the start", "bytes"), bytes, began, &*node)?])
+}

@@ -1,0 +1,282 @@
+//! Long runs that are written once: whatever is acked comes back after each crash on their way, and after whatever happens to
+//! their files while the journal refers to them.
+
+mod crashes;
+mod files;
+
+use super::*;
+use crate::superblock::Feature;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::path::PathBuf;
+
+const VALUE_BYTES: usize = 30_000;
+/// So many batches fill one of [`Quiet`]'s segments.
+const PER_SEGMENT: u64 = 34;
+const OTHER: GroupId = GroupId(GROUP.0 + 1);
+
+/// A batch that no other term or offset has.
+fn large(term: u32, offset: u64) -> Entry {
+    let value: Vec<u8> =
+        (0..VALUE_BYTES).map(|at| (at / 7) as u8 ^ offset as u8 ^ (term << 5) as u8).collect();
+    Entry { term: Term(term), ..entry_of(offset, &value) }
+}
+
+fn bytes_of(term: u32, offsets: Range<u64>) -> Vec<u8> {
+    offsets.flat_map(|offset| large(term, offset).data).collect()
+}
+
+fn file_of(base_offset: u64) -> PathBuf {
+    spec().partition_dir(TOPIC, PartitionNumber(0)).join(format!("{base_offset:020}.log"))
+}
+
+fn is_there(world: &MemWorld, base_offset: u64) -> bool {
+    world.files().iter().any(|(path, _)| *path == file_of(base_offset))
+}
+
+fn one_of_three() -> Point {
+    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
+}
+
+/// Hears which Readys are durable.
+#[derive(Default)]
+struct Ear(RefCell<Vec<(GroupId, u64)>>);
+
+impl LogEvents for Ear {
+    fn durable(&self, readys: &[(GroupId, u64)]) {
+        self.0.borrow_mut().extend(readys);
+    }
+
+    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(group)
+    }
+
+    fn checkpointed(&self, _: GroupId, _: Point) {}
+
+    fn roll_limits(&self, group: GroupId) -> RollLimits {
+        Quiet.roll_limits(group)
+    }
+}
+
+/// A log at work with one partition, and the least of an engine.
+struct Rig {
+    host: MemHost,
+    shard: Rc<ShardLog<MemHost>>,
+    log: Rc<GroupLog<MemHost>>,
+    ear: Rc<Ear>,
+    /// What was durable and not known to be committed at the start.
+    open: Vec<Entry>,
+    number: Cell<u64>,
+    failure: Rc<Cell<Option<flumen_model::Code>>>,
+}
+
+impl Rig {
+    /// A new directory, with batches 0 and 1: only the first had to go through the journal.
+    async fn warm(host: &MemHost, start: Point) -> Rig {
+        formatted(host).await;
+        Superblock::take_on(host, DATA.as_ref(), Feature::WriteOnce).await.expect("space");
+        let rig = Rig::of(host, spec(), Some(start)).await;
+        rig.produce(1, 0..2).await;
+        rig
+    }
+
+    async fn again(host: &MemHost) -> Rig {
+        Rig::of(host, spec(), None).await
+    }
+
+    async fn of(host: &MemHost, spec: ShardLogSpec, start: Option<Point>) -> Rig {
+        let Recovered { log: shard, groups, .. } = recover(host, spec, &mut Quiet).await.expect("it opens");
+        let log = match start {
+            Some(start) => shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
+            None => groups[0].log.clone(),
+        };
+        let open = groups.first().and_then(|group| group.restored.clone()).map(|restored| restored.entries);
+        let (ear, failure) = (Rc::new(Ear::default()), Rc::new(Cell::new(None)));
+        let (writer, events, failed) = (shard.clone(), ear.clone(), failure.clone());
+        drop(
+            host.spawn(
+                async move { failed.set(writer.run_writer(events).await.err().map(|error| error.code)) },
+            ),
+        );
+        drop(host.spawn(shard.clone().run_checkpointer(ear.clone())));
+        Rig {
+            host: host.clone(),
+            shard,
+            log,
+            ear,
+            open: open.unwrap_or_default(),
+            number: Cell::new(0),
+            failure,
+        }
+    }
+
+    fn segments(&self) -> &crate::segment::Segments<MemHost> {
+        self.log.segments().expect("a partition")
+    }
+
+    /// Hands a Ready over, and returns its number.
+    fn send(&self, term: u32, entries: Vec<Entry>) -> u64 {
+        let hard_state = HardState { term: Term(term), vote: REPLICA, commit: self.log.state().start.index };
+        self.number.set(self.number.get() + 1);
+        let write = Write { point: None, hard_state: Some(hard_state), entries, must_sync: true };
+        self.shard.write(&self.log, self.number.get(), &write);
+        self.number.get()
+    }
+
+    fn is_acked(&self, number: u64) -> bool {
+        self.ear.0.borrow().contains(&(GROUP, number))
+    }
+
+    /// Batches are durable, and not committed.
+    async fn append(&self, term: u32, offsets: Range<u64>) {
+        let number = self.send(term, offsets.map(|offset| large(term, offset)).collect());
+        self.shard.written().await;
+        assert!(self.is_acked(number));
+    }
+
+    async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
+        entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
+        self.segments().spread(&self.host, true, Quiet.roll_limits(GROUP)).await.expect("space");
+    }
+
+    /// Batches are durable, committed and spread, one after the other.
+    async fn produce(&self, term: u32, offsets: Range<u64>) {
+        for offset in offsets {
+            self.append(term, offset..offset + 1).await;
+            self.commit([large(term, offset)]).await;
+        }
+    }
+
+    async fn checkpoint(&self) {
+        self.shard.checkpoint(&self.log, &*self.ear).await.expect("space");
+        self.shard.written().await;
+    }
+
+    fn written_once(&self) -> u64 {
+        self.shard.stats().written_once_bytes
+    }
+
+    /// Commits what is open, and reads all from an offset on, from disk.
+    async fn stored(&self, from: u64) -> Vec<u8> {
+        assert_eq!(self.log.damaged(), None);
+        let applied = self.log.state().start.index;
+        self.commit(self.open.iter().filter(|entry| entry.index > applied).cloned()).await;
+        self.read(from..self.log.high_watermark().0).await
+    }
+
+    async fn read(&self, offsets: Range<u64>) -> Vec<u8> {
+        self.segments().evict(usize::MAX);
+        let mut all = Vec::new();
+        for offset in offsets.map(Offset) {
+            let read = self.segments().read(&self.host, self.shard.budget(), offset, offset.plus(1), 1).await;
+            all.extend(read.expect("it is intact").concat());
+        }
+        all
+    }
+}
+
+/// Runs a life that ends with a loss of power.
+fn life<F: Future<Output = ()> + 'static>(
+    world: &MemWorld,
+    seed: u64,
+    main: impl FnOnce(MemHost) -> F + Send + 'static,
+) {
+    run(world, seed, main);
+    world.crash(seed);
+}
+
+/// Two more lives find these bytes from an offset on, and spread them anew.
+fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
+    for seed in [11, 12] {
+        let bytes = bytes.to_vec();
+        life(world, seed, move |host| async move {
+            assert!(Rig::again(&host).await.stored(from).await == bytes, "life {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_writes_twice() {
+    let files = |is_on: bool| {
+        let world = MemWorld::new();
+        run(&world, 1, move |host| async move {
+            formatted(&host).await;
+            let rig = Rig::of(&host, spec(), Some(birth())).await;
+            if is_on {
+                rig.shard.take_on(Feature::WriteOnce).await.expect("space");
+            }
+            rig.produce(1, 0..2 * PER_SEGMENT + 1).await;
+            let written = rig.shard.journal().stats().bytes + rig.shard.stats().spread_bytes;
+            let bytes = (2 * PER_SEGMENT + 1) * VALUE_BYTES as u64;
+            match is_on {
+                true => assert!(written < bytes * 3 / 2 && rig.written_once() > bytes * 3 / 4, "{written}"),
+                false => {
+                    assert!(written > bytes && rig.written_once() == 0, "an old directory has no references")
+                }
+            }
+        });
+        let both = [0, PER_SEGMENT].map(|base| [file_of(base), file_of(base).with_extension("idx")]);
+        both.concat().iter().map(|path| world.read_file(path).expect("sealed")).collect::<Vec<_>>()
+    };
+    assert!(files(true) == files(false));
+}
+
+#[test]
+fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_their_places() {
+    let entry = |offset| if offset % 3 == 0 { entry(offset) } else { large(1, offset) };
+    let world = MemWorld::new();
+    life(&world, 1, move |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let numbers =
+            [2..3, 3..4, 4..9, 9..10, 10..12].map(|offsets| rig.send(1, offsets.map(entry).collect()));
+        rig.shard.written().await;
+        assert_eq!(
+            *rig.ear.0.borrow().iter().map(|(_, number)| *number).skip(2).collect::<Vec<_>>(),
+            numbers
+        );
+        assert!(rig.written_once() > 6 * 24_000, "all seven: {}", rig.written_once());
+        rig.commit((2..12).map(entry)).await;
+        assert!(rig.read(2..12).await == (2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>());
+    });
+    comes_back(&world, 2, &(2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
+    run(&MemWorld::new(), 1, |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let number = rig.send(1, vec![large(1, 2)]);
+        rig.shard.write(&small, 1, &write(0..1, 1));
+        rig.shard.written().await;
+        assert_eq!(rig.ear.0.borrow()[2..], [(OTHER, 1), (GROUP, number)]);
+    });
+}
+
+#[test]
+fn what_is_held_for_a_run_is_written_before_the_log_closes() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let number = rig.send(1, vec![large(1, 2)]);
+        rig.shard.close();
+        host.sleep(Duration::from_secs(1)).await;
+        assert!(rig.is_acked(number));
+    });
+    comes_back(&world, 0, &bytes_of(1, 0..3));
+}
+
+#[test]
+fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once() {
+    run(&MemWorld::new(), 1, |host| async move {
+        let spec = super::histories::small_files;
+        formatted_as(&host, &spec()).await;
+        let rig = Rig::of(&host, spec(), Some(birth())).await;
+        rig.shard.take_on(Feature::WriteOnce).await.expect("space");
+        for offset in 0..rig.shard.journal_bytes() / VALUE_BYTES as u64 {
+            rig.produce(1, offset..offset + 1).await;
+            assert!(rig.segments().referred_bytes() < rig.shard.journal_bytes() / 3, "at {offset}");
+        }
+        assert!(rig.written_once() > rig.shard.journal_bytes() / 2);
+    });
+}

@@ -1,0 +1,193 @@
+//! Crashes on the way of a run, and logs that take another turn behind it.
+
+use super::*;
+use crate::shard_log::Image;
+use flumen_io::mem::{Aim, DiskOp};
+use flumen_model::Code;
+
+/// A directory that has batches 0 to 2, and a life that is cut off so many polls behind the first change of a path that batch 3
+/// makes. Gives whether its middle is on disk, whether it was acked, and how many batches the next start has.
+fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
+    let (world, (ack, acked)) = (MemWorld::new(), mpsc::channel());
+    let main = move |host: MemHost| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        rig.produce(1, 2..3).await;
+        host.sleep(Duration::from_secs(1)).await;
+        ack.send(false).expect("the test waits");
+        rig.append(1, 3..4).await;
+        ack.send(true).expect("the test waits");
+    };
+    // Other lives say how many changes come before.
+    let changes = (1..).find(|changes| {
+        let aim = Aim { path: path.to_owned(), changes: *changes, polls: 0 };
+        MemMachine::new(MemWorld::new(), 1).stop_at_change(aim).run(vec![main.clone()]).expect("it ends");
+        acked.try_iter().count() > 0
+    });
+    let aim = Aim { path: path.to_owned(), changes: changes.expect("it gets there"), polls };
+    MemMachine::new(world.clone(), 1).stop_at_change(aim).run(vec![main]).expect("it ends");
+    world.crash(seed);
+    let is_acked = acked.try_iter().any(|is_acked| is_acked);
+    let batches = bytes_of(1, 0..4);
+    let middle = batches.len() - 20_000..batches.len() - 10_000;
+    let is_on_disk =
+        world.read_file(file_of(0)).expect("there").get(middle.clone()) == Some(&batches[middle]);
+    let (tell, told) = mpsc::channel();
+    run(&world, 2, move |host| async move {
+        let rig = Rig::again(&host).await;
+        let (stored, end) = (rig.stored(0).await, rig.log.high_watermark().0);
+        assert!(stored == bytes_of(1, 0..end));
+        // The blocks behind the end are free again.
+        rig.produce(2, end..end + 3).await;
+        assert!(rig.read(end..end + 3).await == bytes_of(2, end..end + 3));
+        tell.send(end).expect("the test waits");
+    });
+    (is_on_disk, is_acked, told.recv().expect("it was told"))
+}
+
+#[test]
+fn a_crash_in_the_middle_of_the_data_leaves_a_log_that_ends_before_them() {
+    let cuts: Vec<_> = (0..6).map(|seed| cut_off(".log", 0, seed)).collect();
+    assert!(cuts.iter().all(|(_, is_acked, end)| (*is_acked, *end) == (false, 3)), "{cuts:?}");
+    assert!(cuts.iter().any(|(is_on_disk, ..)| !is_on_disk), "{cuts:?}");
+}
+
+#[test]
+fn a_crash_behind_the_data_and_before_their_reference_frees_the_blocks_again() {
+    let cuts: Vec<_> = (0..6).map(|seed| cut_off("/J0", seed / 2, seed)).collect();
+    let is_sound =
+        |(is_on_disk, is_acked, end): &(bool, bool, u64)| *is_on_disk && *end >= 3 + u64::from(*is_acked);
+    assert!(cuts.iter().all(is_sound) && cuts.contains(&(true, false, 3)), "{cuts:?}");
+}
+
+#[test]
+fn a_reference_is_never_durable_before_the_name_of_its_file() {
+    for seed in 0..8 {
+        let world = MemWorld::new();
+        life(&world, seed, |host| async move {
+            let rig = Rig::warm(&host, birth()).await;
+            rig.produce(1, 2..PER_SEGMENT + 1).await;
+            let before = rig.written_once();
+            rig.produce(1, PER_SEGMENT + 1..PER_SEGMENT + 2).await;
+            assert!(rig.written_once() > before && is_there(&host.world(), PER_SEGMENT));
+        });
+        comes_back(&world, 0, &bytes_of(1, 0..PER_SEGMENT + 2));
+    }
+}
+
+#[test]
+fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, one_of_three()).await;
+        rig.append(1, 2..6).await;
+        rig.checkpoint().await;
+        assert!(rig.written_once() > 4 * 24_000);
+    });
+    life(&world, 2, |host| async move {
+        let rig = Rig::again(&host).await;
+        assert!(rig.open == (2..6).map(|offset| large(1, offset)).collect::<Vec<_>>());
+        assert_eq!(rig.log.high_watermark(), Offset(2));
+    });
+    comes_back(&world, 0, &bytes_of(1, 0..6));
+}
+
+#[test]
+fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable() {
+    let (mut old, mut new) = (0, 0);
+    for micros in (0..400).step_by(20) {
+        let world = MemWorld::new();
+        life(&world, micros, move |host| async move {
+            let rig = Rig::warm(&host, one_of_three()).await;
+            rig.append(1, 2..6).await;
+            host.sleep(Duration::from_secs(1)).await;
+            rig.send(2, vec![large(2, 3)]);
+            rig.send(2, vec![large(2, 4)]);
+            host.sleep(Duration::from_micros(micros)).await;
+        });
+        let (tell, told) = mpsc::channel();
+        run(&world, 2, move |host| async move {
+            tell.send(Rig::again(&host).await.stored(2).await).expect("the test waits");
+        });
+        let stored = told.recv().expect("it was told");
+        let is_new = (4..=5).any(|end| stored == [bytes_of(1, 2..3), bytes_of(2, 3..end)].concat());
+        assert!(is_new || stored == bytes_of(1, 2..6), "after {micros} µs");
+        (old, new) = (old + usize::from(!is_new), new + usize::from(is_new));
+    }
+    assert!(old > 0 && new > 0, "{old} old, {new} new");
+}
+
+#[test]
+fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_gone() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, one_of_three()).await;
+        rig.append(1, 2..8).await;
+        let before = host.world().read_range(file_of(0), 70_000..200_000).expect("there");
+        rig.produce(2, 2..4).await;
+        assert!(is_there(&host.world(), 2), "what comes next begins a new file");
+        assert!(host.world().read_range(file_of(0), 70_000..200_000).expect("there") == before);
+        rig.log.move_log_start(Offset(2));
+        rig.shard.trim(&rig.log, Offset(2)).await.expect("deletes");
+        assert!(!is_there(&host.world(), 0));
+        host.sync_dir(file_of(0).parent().expect("it has one")).await.expect("flushed");
+    });
+    comes_back(&world, 2, &bytes_of(2, 2..4));
+}
+
+#[test]
+fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, one_of_three()).await;
+        rig.produce(1, 2..4).await;
+        rig.send(1, (4..8).map(|offset| large(1, offset)).collect());
+        let point = Point { index: Index(41), term: Term(3), ..one_of_three() };
+        let image = Image { next_offset: Offset(40), ..Image::default() };
+        let write = Write { point: Some(point), must_sync: true, ..Write::default() };
+        rig.shard.install(&rig.log, 99, &write, image, &Quiet).await.expect("space");
+        rig.shard.written().await;
+        assert_eq!(rig.segments().referred_bytes(), 0);
+        rig.produce(3, 40..44).await;
+    });
+    comes_back(&world, 40, &bytes_of(3, 40..44));
+    run(&world, 3, |host| async move {
+        let rig = Rig::again(&host).await;
+        assert_eq!(rig.log.missing(), [(Offset(4), Offset(40))]);
+        assert!(rig.read(0..4).await == bytes_of(1, 0..4));
+    });
+}
+
+#[test]
+fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let before = rig.written_once();
+        // As on a filesystem whose reservations promise nothing.
+        host.world().cut(file_of(0), 14 * 4096).expect("there");
+        host.world().set_free_space(Some(0));
+        rig.append(1, 2..4).await;
+        assert_eq!((rig.written_once(), rig.failure.get()), (before, None));
+        host.world().set_free_space(None);
+        rig.commit((2..4).map(|offset| large(1, offset))).await;
+        assert!(rig.read(0..4).await == bytes_of(1, 0..4));
+    });
+    comes_back(&world, 0, &bytes_of(1, 0..4));
+}
+
+#[test]
+fn after_a_run_that_the_device_has_failed_nothing_more_is_acked() {
+    let world = MemWorld::new();
+    life(&world, 1, |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        host.sleep(Duration::from_secs(1)).await;
+        host.world().fail_next(DiskOp::Write, ".log");
+        rig.send(1, vec![large(1, 2)]);
+        host.sleep(Duration::from_secs(1)).await;
+        rig.shard.write(&small, 1, &write(0..1, 1));
+        host.sleep(Duration::from_secs(1)).await;
+        assert_eq!((rig.failure.get(), rig.ear.0.borrow().len()), (Some(Code::LogFailed), 2));
+    });
+    comes_back(&world, 0, &bytes_of(1, 0..2));
+}

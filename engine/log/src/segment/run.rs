@@ -1,0 +1,196 @@
+//! Long runs are written once: straight to where the spreader would put them, before they are committed. Only into an active
+//! segment that has a durable name and room; whatever else comes goes through the journal. The spreader still gives them their
+//! places and checksums, and leaves out the write.
+
+use super::active::ActiveSegment;
+use super::ahead::Referred;
+use super::files::{FileKind, write_failed};
+use super::segments::{BatchRef, Inner, Segments};
+use super::stream::Stream;
+use super::verify::SegmentDamage;
+use crate::reference::{Reference, Spot};
+use crate::stubborn;
+use bytes::Bytes;
+use flumen_io::{Access, Durability, File, Host};
+use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::{Code, Error, Offset, Result};
+use std::io::ErrorKind;
+use std::ops::Range;
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// Batches that have their spots, and are to be written with [`Segments::write_run`].
+pub(crate) struct Run<H: Host> {
+    file: H::File,
+    blocks: Range<u64>,
+    stream: Stream,
+    /// Those that frames will refer to, by their Raft indexes.
+    pub(crate) spots: Vec<(u64, Spot)>,
+}
+
+impl<H: Host> Run<H> {
+    pub(crate) fn bytes(&self) -> usize {
+        (self.blocks.end - self.blocks.start) as usize
+    }
+}
+
+fn block_of(position: u64) -> u64 {
+    position - position % BLOCK
+}
+
+impl<H: Host> Segments<H> {
+    /// The log goes on at this index. Where that replaces batches in the active segment's file, it is closed.
+    pub(crate) fn replace_from(&self, index: u64) {
+        let inner = &mut *self.inner_mut();
+        let active = inner.active.as_ref().map(|active| active.base_offset);
+        if inner.ahead.replace_from(index, active) {
+            inner.closed = active;
+        }
+    }
+
+    /// Whether batches must be told with [`Segments::foresee`] even where they are no long run.
+    pub(crate) fn is_foreseeing(&self) -> bool {
+        !self.inner().ahead.open.is_empty()
+    }
+
+    /// Notes batches that are not committed yet, in order.
+    pub(crate) fn foresee(&self, batches: impl Iterator<Item = BatchRef>) {
+        let ahead = &mut self.inner_mut().ahead;
+        batches.for_each(|batch| ahead.foresee(batch));
+    }
+
+    /// Gives the foreseen batches from an index on their spots, those of `bytes_min` and more; none when it cannot be told yet
+    /// where they will lie.
+    pub(crate) fn plan_run(&self, from_index: u64, bytes_min: usize) -> Option<Run<H>> {
+        let inner = &mut *self.inner_mut();
+        inner.ahead.is_wanted = true;
+        let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
+        let file = self.spec.open_files.get(self.owner, active.base_offset, FileKind::Durable)?;
+        let referred = inner.foreseen(&active, from_index, bytes_min)?;
+        let blocks = referred.first()?.written.start..referred.last()?.written.end;
+        if inner.retired || blocks.end > inner.allocated? {
+            return None;
+        }
+        let batches = inner.cache.pending().chain(&inner.ahead.open).map(|batch| batch.bytes.clone());
+        let mut stream: Stream = std::iter::once(active.tail.clone()).chain(batches).collect();
+        stream.pour(blocks.start - active.spread, |_| {});
+        let spots = referred.iter().map(|one| (one.index, one.spot)).collect();
+        referred.into_iter().for_each(|one| inner.ahead.refer(one));
+        inner.ahead.writing += 1;
+        Some(Run { file, blocks, stream, spots })
+    }
+
+    /// Writes a run durably.
+    ///
+    /// # Errors
+    /// [`Code::DiskFull`]: nothing may refer to it, and the spreader will write it. Anything else is a failed device.
+    pub(crate) async fn write_run(&self, host: &H, mut run: Run<H>) -> Result<()> {
+        let buf = run.stream.fill(host, run.blocks.end - run.blocks.start);
+        let (written, _) = run.file.write_at(buf, run.blocks.start, Durability::Durable).await;
+        let path = || self.path(run.spots[0].1.segment, FileKind::Log);
+        let written = written.map_err(|error| write_failed(&path(), "write to", &error));
+        let inner = &mut *self.inner_mut();
+        if let Err(error) = &written {
+            run.spots.iter().for_each(|(_, spot)| inner.ahead.withdraw(*spot));
+            inner.failed |= error.code != Code::DiskFull;
+        }
+        inner.ahead.writing -= 1;
+        self.landed.notify_all();
+        written
+    }
+
+    /// Waits until no run is on its way. The caller has seen to it that none begins.
+    pub(super) async fn runs_landed(&self) {
+        while self.inner().ahead.writing > 0 {
+            self.landed.notified().await;
+        }
+    }
+
+    /// Lets runs into the active segment's file, which is there. The caller has the turn.
+    pub(super) async fn open_for_runs(&self, host: &H, base_offset: u64) -> Result<()> {
+        let files = &self.spec.open_files;
+        if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
+            return Ok(());
+        }
+        if !self.inner().dirty_dirs.is_empty() {
+            self.sync_dirty(host).await?;
+        }
+        let path = self.path(base_offset, FileKind::Durable);
+        // Without it the journal takes them.
+        if let Ok(file) = host.open(&path, Access { create: false, ..Access::DURABLE }).await {
+            files.put(self.owner, base_offset, FileKind::Durable, file);
+        }
+        Ok(())
+    }
+
+    /// Bytes of the batches that the journal refers to.
+    pub(crate) fn referred_bytes(&self) -> u64 {
+        self.inner().ahead.bytes()
+    }
+
+    /// The index of the checkpoint that ends all references of now.
+    pub fn last_referred(&self) -> Option<u64> {
+        self.inner().ahead.last_into(|_| true)
+    }
+
+    /// A checkpoint of this index is durable: the journal refers to nothing before it any more.
+    pub(crate) fn checkpointed(&self, index: u64) {
+        self.inner_mut().ahead.checkpointed(index);
+    }
+
+    /// Notes a reference that recovery has found, before anything is spread.
+    pub(crate) fn restore_reference(&self, index: u64, term: u32, spot: Spot) {
+        // The blocks at its ends may have been written since, and torn.
+        let referred = Referred { index, term: Some(term), spot, written: spot.referred() };
+        self.inner_mut().ahead.refer(referred);
+    }
+
+    /// The batch of a reference whose first offset is `from`, or why it is not there.
+    ///
+    /// # Errors
+    /// The file may not be read, and may well be intact.
+    pub(crate) async fn read_back(
+        &self,
+        host: &H,
+        reference: &Reference,
+        from: Offset,
+    ) -> Result<std::result::Result<Bytes, SegmentDamage>> {
+        let (path, blocks) = (self.path(reference.spot.segment, FileKind::Log), reference.spot.referred());
+        let (files, bytes) = (&self.spec.open_files, reference.spot.referred_bytes() as usize);
+        let read = match files.insist(host, || host.open(&path, Access::READ)).await {
+            Ok(file) => files.insist(host, || stubborn::read_at(&file, blocks.start, bytes)).await,
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
+            Err(error) => {
+                let message = format!("cannot open {}: {error}; the node's user must own it", path.display());
+                return Err(Error::new(Code::ReadFailed, message));
+            }
+        };
+        let what = match read.map(|blocks| reference.batch(&blocks)) {
+            Ok(Some(batch)) => return Ok(Ok(batch)),
+            Ok(None) => "a batch that the journal refers to does not match its checksum".to_owned(),
+            Err(error) => format!("a batch that the journal refers to cannot be read ({error})"),
+        };
+        Ok(Err(SegmentDamage { file: path, position: reference.spot.position, from, in_index: false, what }))
+    }
+}
+
+impl Inner {
+    /// Where the large ones of the open batches from an index on will lie; none unless it is sure that all go to this segment.
+    fn foreseen(&self, active: &ActiveSegment, from_index: u64, bytes_min: usize) -> Option<Vec<Referred>> {
+        let (roll, mut grown, mut next_offset) = (self.roll?, active.clone(), active.end_offset());
+        let mut referred = Vec::new();
+        for batch in self.cache.pending().chain(&self.ahead.open) {
+            // Else some lie between them that were open before anybody foresaw.
+            if batch.base_offset != next_offset || !self.takes(&grown, batch, roll) {
+                return None;
+            }
+            let spot = grown.next_spot(batch);
+            if batch.index >= from_index && batch.bytes.len() >= bytes_min && spot.referred_bytes() > 0 {
+                let written = block_of(spot.position)..block_of(spot.end());
+                referred.push(Referred { index: batch.index, term: Some(batch.term), spot, written });
+            }
+            (grown.bytes, next_offset) = (spot.end(), batch.last_offset + 1);
+        }
+        Some(referred)
+    }
+}

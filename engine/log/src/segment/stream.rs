@@ -1,0 +1,51 @@
+//! Batches one behind the other, as a file has them, to be taken from the front in pieces of any length.
+
+use bytes::{Buf as _, Bytes};
+use flumen_io::{Buf, Host};
+use flumen_model::copy::copy;
+use std::collections::VecDeque;
+
+/// What is not taken yet.
+#[derive(Default)]
+pub(super) struct Stream(VecDeque<Bytes>);
+
+impl FromIterator<Bytes> for Stream {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(parts: I) -> Stream {
+        Stream(parts.into_iter().collect())
+    }
+}
+
+impl Stream {
+    pub(super) fn push(&mut self, part: Bytes) {
+        self.0.push_back(part);
+    }
+
+    /// Takes the next bytes, and shows them where they lie.
+    pub(super) fn pour(&mut self, bytes: u64, mut sink: impl FnMut(&[u8])) {
+        let mut left = bytes as usize;
+        while left > 0 {
+            let part = self.0.front_mut().expect("nobody takes more than there is");
+            let now = left.min(part.len());
+            sink(&part[..now]);
+            part.advance(now);
+            left -= now;
+            self.0.pop_front_if(|part| part.is_empty());
+        }
+    }
+
+    /// Takes the next whole blocks, as a copy that can be written.
+    pub(super) fn fill<H: Host>(&mut self, host: &H, bytes: u64) -> H::Buf {
+        let mut buf = host.buf_to_fill(bytes as usize);
+        let mut filled = 0;
+        self.pour(bytes, |part| {
+            copy(&mut buf.bytes_mut()[filled..filled + part.len()], part);
+            filled += part.len();
+        });
+        buf
+    }
+
+    /// What is left, as a copy of its own.
+    pub(super) fn rest(mut self) -> Bytes {
+        self.0.make_contiguous().concat().into()
+    }
+}

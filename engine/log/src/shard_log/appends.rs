@@ -1,0 +1,187 @@
+//! The way of an append through the journal: queued in the order of its group, with what it is for, and told once it is durable.
+
+use super::{LogEvents, ShardLog};
+use crate::frames;
+use crate::group_log::GroupLog;
+use crate::journal::{Durable, Frame};
+use flumen_io::Host;
+use flumen_model::{GroupId, Result};
+use flumen_replication::{Point, Write};
+use std::rc::Rc;
+
+/// What one journal append was for.
+pub(super) enum InFlight {
+    Ready {
+        group: GroupId,
+        number: u64,
+        /// The first and the last of its entries.
+        indexes: Option<(u64, u64)>,
+    },
+    Part {
+        group: GroupId,
+    },
+    Checkpoint {
+        group: GroupId,
+        point: Point,
+    },
+    /// What the journal had of the group before is void; its log begins behind this index.
+    Anew {
+        group: GroupId,
+        index: u64,
+    },
+    /// Entries that were written before, from the first to the last.
+    Again {
+        group: GroupId,
+        indexes: Option<(u64, u64)>,
+    },
+}
+
+impl InFlight {
+    pub(super) fn group(&self) -> GroupId {
+        match self {
+            InFlight::Ready { group, .. }
+            | InFlight::Part { group }
+            | InFlight::Checkpoint { group, .. }
+            | InFlight::Anew { group, .. }
+            | InFlight::Again { group, .. } => *group,
+        }
+    }
+}
+
+/// Frames of one group that count together.
+pub(super) struct Append {
+    pub(super) frames: Vec<Frame>,
+    /// It asks for no write of its own.
+    pub(super) is_lazy: bool,
+    pub(super) what: InFlight,
+    /// What it is for beside that.
+    pub(super) also: Option<InFlight>,
+}
+
+impl Append {
+    pub(super) fn new(frames: Vec<Frame>, what: InFlight) -> Append {
+        Append { frames, is_lazy: false, what, also: None }
+    }
+}
+
+/// The first and the last index of a write's entries.
+pub(super) fn indexes(write: &Write) -> Option<(u64, u64)> {
+    Some((write.entries.first()?.index.0, write.entries.last()?.index.0))
+}
+
+impl<H: Host> ShardLog<H> {
+    /// Queues what one Ready writes as one atomic append. What need not be synced rides with the next write or the idle mark.
+    ///
+    /// # Panics
+    /// When it has a point: that is for [`ShardLog::install`].
+    pub fn write(&self, log: &GroupLog<H>, number: u64, write: &Write) {
+        assert!(write.point.is_none(), "a point is installed");
+        let group = log.group();
+        if let Some(hard_state) = write.hard_state {
+            log.set_hard_state(hard_state);
+        }
+        let ready = InFlight::Ready { group, number, indexes: indexes(write) };
+        let append =
+            Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(group, write), ready) };
+        match self.plan_run(log, write) {
+            Some(run) => self.begin_run(run, append),
+            None => self.append(append),
+        }
+    }
+
+    /// Queues an append behind all others of its group.
+    pub(super) fn append(&self, append: Append) {
+        if self.once.holds(append.what.group()) {
+            self.once.hold(append, false);
+        } else {
+            self.queue(append);
+        }
+    }
+
+    /// Gives an append to the journal.
+    pub(super) fn queue(&self, Append { frames, is_lazy, what, also }: Append) {
+        let ticket = if is_lazy { self.journal.append_lazy(frames) } else { self.journal.append(frames) };
+        self.in_flight.borrow_mut().extend(std::iter::once(what).chain(also).map(|what| (ticket, what)));
+    }
+
+    /// Waits until all that is queued now is durable, or the log closes.
+    pub async fn written(&self) {
+        self.released().await;
+        let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
+        while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
+            && !self.closing.get()
+        {
+            self.room.notified().await;
+        }
+    }
+
+    /// Runs the journal's writer until [`ShardLog::close`]. An error means that a write failed: the log is
+    /// poisoned, nothing more is acked, and the process must end.
+    pub async fn run_writer(&self, events: Rc<dyn LogEvents>) -> Result<()> {
+        let mut readys = Vec::new();
+        self.journal
+            .run_writer(|durable: Durable| {
+                self.on_durable(&durable, &*events, &mut readys);
+                events.durable(&readys);
+                readys.clear();
+                self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
+                self.room.notify_all();
+            })
+            .await
+    }
+
+    fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(GroupId, u64)>) {
+        loop {
+            let next = {
+                let mut in_flight = self.in_flight.borrow_mut();
+                if in_flight.front().is_none_or(|&(ticket, _)| ticket > durable.up_to) {
+                    break;
+                }
+                in_flight.pop_front().expect("a front was there").1
+            };
+            match next {
+                InFlight::Ready { group, number, indexes } => {
+                    self.touch(group, durable.file_seq, indexes);
+                    readys.push((group, number));
+                }
+                InFlight::Part { group } => {
+                    self.touch(group, durable.file_seq, None);
+                    if let Some(log) = self.group(group) {
+                        log.part_durable(durable.file_seq);
+                    }
+                }
+                InFlight::Checkpoint { group, point } => {
+                    self.touch(group, durable.file_seq, None);
+                    if let Some(log) = self.group(group) {
+                        log.checkpointed(durable.file_seq, point.index.0);
+                    }
+                    self.bump(|stats| stats.checkpoints += 1);
+                    events.checkpointed(group, point);
+                    self.checkpoint_wake.notify_all();
+                }
+                InFlight::Anew { group, index } => {
+                    if let Some(log) = self.group(group) {
+                        log.replaced_from(0);
+                        self.touch(group, durable.file_seq, None);
+                        log.checkpointed(durable.file_seq, index);
+                    }
+                    self.checkpoint_wake.notify_all();
+                }
+                InFlight::Again { group, indexes } => self.touch(group, durable.file_seq, indexes),
+            }
+        }
+        if self.awaits_commits.get() || self.journal.free_files() < self.free_files_wanted() {
+            self.checkpoint_wake.notify_all();
+        }
+    }
+
+    fn touch(&self, group: GroupId, file_seq: u64, indexes: Option<(u64, u64)>) {
+        let Some(log) = self.group(group) else { return };
+        if let Some((first, _)) = indexes {
+            log.replaced_from(first);
+        }
+        if log.touched(file_seq, indexes.map_or(0, |(_, last)| last)) {
+            self.by_file.borrow_mut().entry(file_seq).or_default().push(group);
+        }
+    }
+}
