@@ -73,7 +73,7 @@ impl Common {
 pub enum Verb {
     /// The least that round trips, durable writes, acks and streams of bytes cost on this machine.
     Floor {
-        /// In their place: long runs of records that are written twice, as a node does, and once.
+        /// In their place: long runs of records that are written twice, and once.
         #[arg(long)]
         runs: bool,
     },

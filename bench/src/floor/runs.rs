@@ -1,5 +1,5 @@
-//! Long runs of records on the raw disk, made durable in two ways: twice, in a journal and soon after in a segment, as a node does;
-//! or once, in the segment, with a block in the journal that refers to it. It says what writing once could gain on a disk.
+//! Long runs of records on the raw disk, made durable in two ways: twice, in a journal and soon after in a segment;
+//! or once, in the segment, with a block in the journal that refers to it. It says what writing once gains on a disk.
 
 use super::aligned::Aligned;
 use super::scratch::{Ring, create_direct, open_durable};

@@ -210,9 +210,13 @@ impl Node for NativeNode {
     }
 }
 
-/// How often a journal was filled: by its bytes where its capacity is told, else in whole turns.
-fn turns(journal: &serde_json::Value) -> Option<f64> {
-    let written = journal["bytes"].as_f64().zip(journal["capacity_bytes"].as_f64());
+/// How often a journal was filled: by its bytes where its capacity is told, else in whole turns. What it only refers to
+/// counts too: that brings checkpoints as well.
+fn turns(journal: &serde_json::Value, referred_bytes: u64) -> Option<f64> {
+    let written = journal["bytes"]
+        .as_f64()
+        .map(|bytes| bytes + referred_bytes as f64)
+        .zip(journal["capacity_bytes"].as_f64());
     let exact = written.filter(|(_, capacity)| *capacity > 0.0).map(|(bytes, capacity)| bytes / capacity);
     exact.or_else(|| journal["turns"].as_f64())
 }
@@ -225,7 +229,7 @@ fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
     let state: serde_json::Value = serde_json::from_str(json).map_err(|_| odd())?;
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {
-        turns: turns(&state["journal"]).ok_or_else(odd)?,
+        turns: turns(&state["journal"], count("written_once_bytes")).ok_or_else(odd)?,
         bytes_spread: count("spread_bytes"),
         checkpoints: count("checkpoints"),
         rolls: count("segments_rolled"),

@@ -267,6 +267,8 @@ fn counters_are_read_by_name_and_may_be_fewer_but_for_the_turns() {
     assert_eq!(counters.rolls, 0);
     let (_, exact) = counters_of(r#"{"journal":{"turns":3,"bytes":96,"capacity_bytes":64}}"#).unwrap();
     assert_eq!(exact.turns, 1.5);
+    let once = r#"{"written_once_bytes":32,"journal":{"bytes":96,"capacity_bytes":64}}"#;
+    assert_eq!(counters_of(once).unwrap().1.turns, 2.0);
     for json in ["{}", "", r#"{"journal":{}}"#] {
         assert_eq!(counters_of(json).unwrap_err().code, Code::Unsupported);
     }

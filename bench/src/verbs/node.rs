@@ -31,9 +31,9 @@ pub const SINGLE: Load = Load {
 pub const OPEN: Load = Load { in_flight: OPEN_IN_FLIGHT, ..SINGLE };
 
 /// Large batches to turn a new node's journal once before anything is measured: what is measured in fresh files is
-/// not what goes on for ever in recycled ones.
+/// not what goes on for ever in recycled ones. Larger ones would be written once, and pass the journal by.
 pub const TURN: Load =
-    Load { topic: "bench-turn", records: 256, in_flight: 64, keep_bytes: Some(64 << 20), ..SINGLE };
+    Load { topic: "bench-turn", records: 128, in_flight: 128, keep_bytes: Some(64 << 20), ..SINGLE };
 
 /// Reaches the node that was named, or starts one on the stage and turns its journal once.
 pub fn open(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Scene> {

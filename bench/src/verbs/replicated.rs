@@ -18,10 +18,12 @@ use std::time::Duration;
 
 /// What each durable write of the slow follower takes longer.
 const LATE: Duration = Duration::from_millis(20);
+/// A producer at full speed, whose batches are written once.
+const FULL: Load = Load { records: 1024, in_flight: 16, ..TURN };
 /// What a follower misses. Retention must not take it away while it is fetched.
-const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..TURN };
+const MISSED: Load = Load { topic: "bench-missed", keep_bytes: Some(1 << 30), ..FULL };
 /// What moves.
-const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..TURN };
+const MOVED: Load = Load { topic: "bench-moved", keep_bytes: None, ..FULL };
 /// The longest that a dead leader's partitions may take no records, in microseconds: the median, and nearly all.
 const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
@@ -62,9 +64,9 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         };
         parts.extend([scene.produce("still", SINGLE, Press::Window), beside("moving", SINGLE, false)]);
         parts.extend([
-            scene.produce("full", TURN, Press::Window),
-            beside("full_moving", TURN, false),
-            beside("moved", TURN, true),
+            scene.produce("full", FULL, Press::Window),
+            beside("full_moving", FULL, false),
+            beside("moved", FULL, true),
             trio.clone().beside_backup(
                 scene.produce("backed_up", SINGLE, Press::Window),
                 stage.path().join("backup"),

@@ -54,7 +54,7 @@ pub struct Limits {
     /// it was measured, 64 KiB raised the 99th percentile of one append at a time, and 256 KiB that of many.
     pub spread_bytes: usize,
     /// Batches of one partition that come together go straight to their segment from so many bytes on, at the price of a second
-    /// flush before their ack; 0 never.
+    /// flush before their ack; 0 never. A full batch of our own client has a little less than 256 KiB.
     pub write_once_bytes_min: usize,
     /// Files of expired segments that a shard keeps for a moment, to write new ones into.
     pub spare_bytes_max: u64,
@@ -138,7 +138,7 @@ impl Limits {
             journal_bytes: 1 << 30,
             cache_bytes: 256 << 20,
             spread_bytes: 128 * 1024,
-            write_once_bytes_min: 256 * 1024,
+            write_once_bytes_min: 192 * 1024,
             spare_bytes_max: 2 << 30,
             segment_bytes: 256 << 20,
             batch_bytes_max: 1024 * 1024 + 12,

@@ -183,6 +183,19 @@ fn member(data: &Path, more: &[&str]) -> (Node, String) {
     (Node::try_run(command, data).unwrap(), peer)
 }
 
+#[test]
+fn a_cluster_that_is_finalized_lets_older_directories_write_once_while_they_run() {
+    let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
+    let data = directory.path().join("data");
+    unpack(&packed, &data);
+    let (node, _) = member(&data, &[]);
+    let writes_once = || read(data.join("super.A")).unwrap()[33] & 1 == 1;
+    node.ok(&["topic", "create", "jobs", "--queue"]);
+    assert!(!writes_once(), "one feature is not all of them");
+    node.ok(&["cluster", "finalize"]);
+    assert!(writes_once());
+}
+
 /// Has librdkafka write numbers for as long as something else is done, and says how many. A member of a group misses none.
 fn while_writing<T: Send>(kafka: &str, topic: &str, work: impl FnOnce() -> T + Send) -> (T, usize) {
     let producer: BaseProducer = face::config(kafka, &[("enable.idempotence", "true")]).create().unwrap();

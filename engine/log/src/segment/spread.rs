@@ -187,7 +187,7 @@ impl<H: Host> Segments<H> {
         Ok(ahead.map(Plan::Append))
     }
 
-    /// Reserves room in front of the active segment's end, no more than the partition has shown that it takes, and lets runs in.
+    /// Reserves room in front of the active segment's end, about as much as the partition has and is about to get, and lets runs in.
     async fn prepare_for_runs(
         &self,
         host: &H,
@@ -195,7 +195,8 @@ impl<H: Host> Segments<H> {
         active: &ActiveSegment,
         roll: RollLimits,
     ) -> Result<()> {
-        let lead = self.stored_bytes().min(ALLOCATE_BYTES_MAX);
+        let open: u64 = self.inner().ahead.open.iter().map(|batch| batch.bytes.len() as u64).sum();
+        let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
         let end = (active.spread + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
         match self.allocate(host, file, active.base_offset, end, roll.segment_bytes).await {
             Err(error) if error.code != Code::DiskFull => Err(error),

@@ -78,7 +78,12 @@ impl<'a> Publisher<'a> {
         topic: &str,
         partitions: NonZeroU32,
     ) -> Result<Publisher<'a>> {
-        let own = ProducerSettings { buffer_bytes_max: BUFFER_BYTES, ..ProducerSettings::default() };
+        // Larger batches would be written once, and the journal would not go round.
+        let own = ProducerSettings {
+            buffer_bytes_max: BUFFER_BYTES,
+            batch_bytes: 32 * 1024,
+            ..ProducerSettings::default()
+        };
         let producer = Client::new(&server.to_string(), settings()).producer(own)?;
         Ok(Publisher { source, topic: topic.into(), partitions, producer, sent: 0 })
     }
