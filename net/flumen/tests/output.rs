@@ -71,6 +71,8 @@ fn every_verb_prints_exactly_the_keys_that_are_documented() {
     see("topic delete", &node.json(&["topic", "delete", "orders"]));
     let data = node.data.clone();
     node.terminate();
+    let finalize = Command::new(FLUMEN).args(["--json", "finalize"]).arg(&data).output().unwrap();
+    see("finalize", &serde_json::from_slice(&finalize.stdout).unwrap());
     let check = Command::new(FLUMEN).args(["--json", "check"]).arg(data).output().unwrap();
     let mut found: Value =
         serde_json::from_slice(&check.stdout).unwrap_or_else(|_| panic!("{}", said(&check)));
