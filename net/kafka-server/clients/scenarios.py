@@ -87,13 +87,16 @@ def a_group_shares_its_partitions(client, node):
     one, two = client.member("team", "shared"), client.member("team", "shared")
     seen = read_until(lambda: len(one.partitions()) == len(two.partitions()) == 2, one, two)
     assert one.partitions() | two.partitions() == {0, 1, 2, 3}
-    seen |= read_until(lambda: len(seen) == 40, one, two, seen=seen)
+    # The first member may have read all of them: these only their owners of now can have.
+    for partition in range(4):
+        client.produce("shared", [(None, b"owned", [])], partition)
+    seen |= read_until(lambda: len(seen) == 44, one, two, seen=seen)
     one.commit()
     two.commit()
     two.leave()
     read_until(lambda: len(one.partitions()) == 4, one)
     client.produce("shared", [(None, b"new", [])], 3)
-    assert read_until(lambda: (3, 10) in news, one, seen=(news := set())) == {(3, 10)}, news
+    assert read_until(lambda: (3, 11) in news, one, seen=(news := set())) == {(3, 11)}, news
     one.leave()
 
 

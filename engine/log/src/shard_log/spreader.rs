@@ -20,13 +20,21 @@ impl<H: Host> ShardLog<H> {
                     self.host.yield_now().await;
                     log.spread_queued.set(false);
                     self.spread(&log, &*events, false).await?;
+                    // Under load the queue is never empty.
+                    let mut left = self.cache_order.borrow().len();
+                    while left > 0 && self.is_cache_over() && self.evict(&*events).await? {
+                        left -= 1;
+                    }
                 }
-                None if self.cached_bytes.get() > self.spec.limits.cache_bytes
-                    && self.evict(&*events).await? => {}
+                None if self.is_cache_over() && self.evict(&*events).await? => {}
                 None => self.spread_wake.notified().await,
             }
         }
         Ok(())
+    }
+
+    fn is_cache_over(&self) -> bool {
+        self.cached_bytes.get() > self.spec.limits.cache_bytes
     }
 
     pub(super) async fn spread(

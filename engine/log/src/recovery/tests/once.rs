@@ -280,3 +280,19 @@ fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once
         assert!(rig.written_once() > rig.shard.journal_bytes() / 2);
     });
 }
+
+#[test]
+fn the_cache_keeps_its_budget_while_the_spreader_never_rests() {
+    run(&MemWorld::new(), 1, |host| async move {
+        let rig = Rig::warm(&host, birth()).await;
+        let shard = rig.shard.clone();
+        drop(host.spawn(async move { shard.run_spreader(Rc::new(Quiet)).await }));
+        for offset in 2..400 {
+            while rig.segments().unspread_bytes() > 700_000 {
+                host.sleep(Duration::from_micros(1)).await;
+            }
+            rig.shard.apply(&rig.log, &large(1, offset));
+            assert!(rig.segments().cached_bytes() < 4 << 20, "at {offset}");
+        }
+    });
+}
