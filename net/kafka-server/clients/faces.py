@@ -79,7 +79,13 @@ class KafkaPythonMember:
         self.consumer = consumer
 
     def poll(self):
-        batches = self.consumer.poll(timeout_ms=1000).values()
+        from kafka.errors import KafkaConnectionError
+
+        try:
+            batches = self.consumer.poll(timeout_ms=1000).values()
+        except KafkaConnectionError:
+            # It hands this on when the node that it chose for metadata has just died: a program polls again.
+            return []
         return [(one.partition, one.offset) for batch in batches for one in batch]
 
     def partitions(self):
