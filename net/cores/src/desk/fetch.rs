@@ -5,8 +5,8 @@ use super::Desk;
 use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watcher};
+use flumen_io::Host;
 use flumen_io::local::{Notify, timeout};
-use flumen_io::{Host, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::{Offset, Result};
 use std::cell::{Cell, RefCell};
@@ -18,9 +18,6 @@ use std::time::Duration;
 pub const REFUSED_WAIT: Duration = Duration::from_millis(100);
 /// So many partitions are read before others have a turn on this core: they take some 100 µs.
 const TURN_PARTS: usize = 1000;
-/// A wait that ends without records may be longer by one part in so many, and by so much at most: some clients give up soon behind it.
-const LATE_PART: u64 = 16;
-const LATE_NANOS_MAX: u64 = 1 << 26;
 
 /// What the parts of a fetch have brought so far, with its sums.
 struct Found {
@@ -155,7 +152,7 @@ impl<H: Host> Desk<H> {
             let parts = waiting.moved.take();
             self.read_parts(found, &parts).await;
             let is_enough = self.is_enough(found);
-            let left = due(began, found.wait()).since(host.now());
+            let left = began.plus(found.wait()).since(host.now());
             if is_enough
                 || waiting.hurried.get()
                 || left.is_zero()
@@ -253,12 +250,6 @@ impl<H: Host> Desk<H> {
     }
 }
 
-/// When a wait ends: at a round moment, so that many idle readers share one wake-up of the core, and of their own machines.
-fn due(began: Mono, wait: Duration) -> Mono {
-    let step = (wait.as_nanos() as u64 / LATE_PART / 2).next_power_of_two().min(LATE_NANOS_MAX);
-    Mono(began.plus(wait).0.next_multiple_of(step))
-}
-
 fn bytes_of(runs: &[Bytes]) -> usize {
     runs.iter().map(Bytes::len).sum()
 }
@@ -266,21 +257,4 @@ fn bytes_of(runs: &[Bytes]) -> usize {
 /// The offset behind the last batch of some runs.
 fn end_of(runs: &[Bytes]) -> Option<Offset> {
     Batches::new(runs.last()?).last().map(|batch| batch.next_offset())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::BTreeSet;
-
-    #[test]
-    fn idle_readers_are_answered_together_never_early_and_hardly_late() {
-        for wait in [0, 1, 100, 500, 5_000, 60_000].map(Duration::from_millis) {
-            let (late, second) =
-                ((wait / 16).min(Duration::from_millis(70)), wait.min(Duration::from_secs(1)));
-            let begun = (0..2_000).map(|reader| Mono(7_777_777).plus(second * reader / 2_000));
-            assert!(begun.clone().all(|began| (wait..=wait + late).contains(&due(began, wait).since(began))));
-            assert!(begun.map(|began| due(began, wait)).collect::<BTreeSet<_>>().len() <= 33, "{wait:?}");
-        }
-    }
 }
