@@ -2,7 +2,7 @@
 //! Reads only; memory is bounded by twice the journal's size.
 
 use crate::backup::Label;
-use crate::directory::{lock, shard_spec};
+use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
 use flumen_io::{Host, Lock, Machine};
@@ -11,11 +11,10 @@ use flumen_log::segment::{ReadBudget, SegmentDamage, Visitor};
 use flumen_log::superblock::Superblock;
 use flumen_log::{Damaged, GroupLog};
 use flumen_model::limits::Limits;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{GroupId, NodeId, Offset, PartitionNumber, Result, ShardId, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::mpsc::{Sender, channel};
 
 /// One partition as it was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,17 +83,7 @@ pub struct Report {
 /// # Errors
 /// A running node has the directory, it holds none, or it is of a newer format. Damage is no error.
 pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Report> {
-    let (say, hear) = channel();
-    let main = move |host: M::Host| {
-        let say: Sender<Result<Report>> = say;
-        async move {
-            let _ = say.send(check_directory(&host, &data, &limits).await);
-        }
-    };
-    machine
-        .run(vec![main])
-        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    hear.recv().map_err(|_| Error::new(Code::Closed, "the check ended without a report"))?
+    on_one_core(machine, |host| async move { check_directory(&host, &data, &limits).await })
 }
 
 /// Checks a directory.
@@ -103,9 +92,8 @@ pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Re
 /// As [`check`].
 pub async fn check_directory<H: Host>(host: &H, data: &Path, limits: &Limits) -> Result<Report> {
     let lock = lock_if_writable(host, data).await?;
-    let (superblock, damaged_copies) = Superblock::read(host, data).await?.ok_or_else(|| {
-        Error::new(Code::InvalidRequest, format!("{} holds no node: name its data directory", data.display()))
-    })?;
+    let (superblock, damaged_copies) =
+        Superblock::read(host, data).await?.ok_or_else(|| holds_no_node(data))?;
     for name in damaged_copies {
         tracing::warn!(copy = name, "a copy of the superblock is damaged: the next start writes it again");
     }

@@ -157,29 +157,43 @@ pub(crate) async fn lock<H: Host>(host: &H, data: &Path) -> Result<Lock> {
     })
 }
 
+/// What a tool says that was pointed at something else.
+pub(crate) fn holds_no_node(data: &Path) -> Error {
+    Error::new(Code::InvalidRequest, format!("{} holds no node: name its data directory", data.display()))
+}
+
+/// Does a tool's work on one core of a machine, and gives its result.
+///
+/// # Errors
+/// The work's, or the machine does not start.
+pub fn on_one_core<M, T, F>(machine: M, work: impl FnOnce(M::Host) -> F + Send + 'static) -> Result<T>
+where
+    M: Machine,
+    T: Send + 'static,
+    F: Future<Output = Result<T>> + 'static,
+{
+    let (say, hear) = channel();
+    let main = move |host| async move {
+        let _ = say.send(work(host).await);
+    };
+    machine
+        .run(vec![main])
+        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
+    hear.recv().map_err(|_| Error::new(Code::Closed, "the machine ended without an answer"))?
+}
+
 /// Has a stopped node's directory take on the formats that a new one has, on one core of a machine; false when it had them.
 ///
 /// # Errors
 /// A running node has the directory, it holds none, or the disk.
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
-    let (say, hear) = channel();
-    let main = move |host: M::Host| async move {
-        let finalized = async {
-            if Superblock::read(&host, &data).await?.is_none() {
-                let message = format!("{} holds no node: name its data directory", data.display());
-                return Err(Error::new(Code::InvalidRequest, message));
-            }
-            let _lock = lock(&host, &data).await?;
-            let had =
-                Superblock::load(&host, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
-            Superblock::take_on(&host, &data, Feature::WriteOnce).await.map(|()| !had)
-        };
-        let _ = say.send(finalized.await);
-    };
-    machine
-        .run(vec![main])
-        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    hear.recv().map_err(|_| Error::new(Code::Closed, "finalizing ended without a word"))?
+    on_one_core(machine, |host| async move {
+        // Before the lock, which would leave a file in somebody else's directory.
+        Superblock::read(&host, &data).await?.ok_or_else(|| holds_no_node(&data))?;
+        let _lock = lock(&host, &data).await?;
+        let had = Superblock::load(&host, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
+        Superblock::take_on(&host, &data, Feature::WriteOnce).await.map(|()| !had)
+    })
 }
 
 fn names_of(entries: Vec<PathBuf>) -> Vec<String> {

@@ -24,7 +24,7 @@ mod word;
 
 pub use assembly::{Main, mains, run};
 pub use cluster::{ClusterConfig, Names};
-pub use directory::{Found, code_of, finalize, open_directory, shard_dir, shard_spec};
+pub use directory::{Found, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
 pub use flumen_engine::ShardStanding;
 pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};

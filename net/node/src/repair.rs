@@ -1,7 +1,7 @@
 //! `repair`: lets an operator accept, in so many words, that damaged records of one partition are lost. It is the
 //! only thing in the house that gives acked data up, it runs on a stopped node, and it is logged.
 
-use crate::directory::{lock, shard_spec};
+use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
 use flumen_io::{Host, Machine};
 use flumen_log::superblock::Superblock;
@@ -9,7 +9,6 @@ use flumen_model::limits::Limits;
 use flumen_model::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, Result, ShardId};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::channel;
 
 /// Accepts the loss of a partition's damaged records, on one core of a machine. Returns the offset ranges that were
 /// given up, half open.
@@ -23,14 +22,7 @@ pub fn accept_loss<M: Machine>(
     topic: String,
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
-    let (say, hear) = channel();
-    let main = move |host: M::Host| async move {
-        let _ = say.send(accept(&host, &data, &limits, &topic, partition).await);
-    };
-    machine
-        .run(vec![main])
-        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    hear.recv().map_err(|_| Error::new(Code::Closed, "the repair ended without a word"))?
+    on_one_core(machine, move |host| async move { accept(&host, &data, &limits, &topic, partition).await })
 }
 
 /// Accepts the loss of a partition's damaged records.
@@ -45,9 +37,7 @@ pub async fn accept<H: Host>(
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
     let _lock = lock(host, data).await?;
-    let superblock = Superblock::load(host, data).await?.ok_or_else(|| {
-        Error::new(Code::InvalidRequest, format!("{} holds no node: name its data directory", data.display()))
-    })?;
+    let superblock = Superblock::load(host, data).await?.ok_or_else(|| holds_no_node(data))?;
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
     let view = inspect(host, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {

@@ -2,7 +2,7 @@
 //! functions, which each of their programs would compile anew, for minutes. It adds nothing of its own.
 
 use crate::check::Report;
-use crate::directory::shard_spec;
+use crate::directory::{on_one_core, shard_spec};
 use crate::{Handle, Main, NodeConfig, Observer};
 use flumen_engine::inspect;
 use flumen_engine::metadata::MetadataView;
@@ -12,10 +12,9 @@ use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
 use flumen_model::limits::Limits;
-use flumen_model::{Code, Error, Offset, PartitionNumber, Result, ShardId};
+use flumen_model::{Offset, PartitionNumber, Result, ShardId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::channel;
 
 /// [`crate::mains`].
 #[inline(never)]
@@ -59,7 +58,10 @@ pub fn accept_loss(
 /// As [`crate::open_directory`].
 #[inline(never)]
 pub fn format(machine: MemMachine, config: NodeConfig) -> Result<()> {
-    on(machine, |host| async move { crate::open_directory(&host, &config, |_, _| {}).await.map(drop) })
+    on_one_core(
+        machine,
+        |host| async move { crate::open_directory(&host, &config, |_, _| {}).await.map(drop) },
+    )
 }
 
 /// What a stopped node's directory has of a partition.
@@ -81,22 +83,7 @@ pub struct Copy {
 /// What makes the directory unreadable, or damage in it.
 #[inline(never)]
 pub fn copies(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Vec<Copy>> {
-    on(machine, |host| async move { copies_in(&host, &data, &limits).await })
-}
-
-/// Runs something on one core of a machine.
-fn on<T, F>(machine: MemMachine, work: impl FnOnce(MemHost) -> F + Send + 'static) -> Result<T>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T>> + 'static,
-{
-    let (say, hear) = channel();
-    let main = move |host| async move {
-        let _ = say.send(work(host).await);
-    };
-    let failed = |why: String| Error::new(Code::LogFailed, why);
-    machine.run(vec![main]).map_err(|error| failed(format!("the machine failed: {error}")))?;
-    hear.recv().map_err(|_| failed("the machine ended without an answer".to_owned()))?
+    on_one_core(machine, |host| async move { copies_in(&host, &data, &limits).await })
 }
 
 async fn copies_in(host: &MemHost, data: &Path, limits: &Limits) -> Result<Vec<Copy>> {

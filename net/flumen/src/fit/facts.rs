@@ -4,14 +4,12 @@
 use super::groups::Groups;
 use crate::config::Config;
 use crate::machine;
-use flumen_io::Machine;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Result, ShardId};
 use flumen_node::shard_dir;
 use flumen_tuning::{Fingerprint, Root, Space};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
-use std::sync::mpsc::channel;
 
 /// Filesystems that are memory.
 const MEMORY_FILESYSTEMS: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
@@ -121,11 +119,7 @@ fn directory(data: &Path) -> Directory {
 
 /// What keeps it from being read is for the node to say.
 fn superblock(data: &Path) -> Option<Superblock> {
-    let (say, hear) = channel();
     let place = data.to_path_buf();
-    let read = move |host| async move {
-        let _ = say.send(Superblock::read(&host, &place).await);
-    };
-    machine::of_tool(true).ok()?.run(vec![read]).ok()?;
-    hear.recv().ok()?.ok()?.map(|(superblock, _)| superblock)
+    let read = |host| async move { Superblock::read(&host, &place).await };
+    flumen_node::on_one_core(machine::of_tool(true).ok()?, read).ok()?.map(|(superblock, _)| superblock)
 }

@@ -10,15 +10,13 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::Records;
 use flumen_engine::backup::Original;
-use flumen_io::Machine;
 use flumen_model::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
-use flumen_node::NodeConfig;
 use flumen_node::backup::back_up;
+use flumen_node::{NodeConfig, on_one_core};
 use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
 use indicatif::ProgressBar;
 use serde::Serialize;
-use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 /// An election or a restart is waited for so long.
@@ -146,17 +144,11 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Ex
         topic_defaults: Default::default(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    let (say, hear) = channel();
-    let main = move |host| async move {
+    let (made, copied) = on_one_core(machine::of_tool(false)?, |host| async move {
         let made = back_up(&host, &config, &mut remote).await;
         remote.bar.finish_and_clear();
-        let _ = say.send(made.map(|made| (made, remote.copied)));
-    };
-    machine::of_tool(false)?
-        .run(vec![main])
-        .map_err(|error| Error::new(Code::LogFailed, format!("the machine failed: {error}")))?;
-    let (made, copied) =
-        hear.recv().map_err(|_| Error::new(Code::Closed, "the backup ended without a word"))??;
+        made.map(|made| (made, remote.copied))
+    })?;
     let copied = Copied {
         directory: args.directory.display().to_string(),
         seconds: began.elapsed().as_secs_f64(),
