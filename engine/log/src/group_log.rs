@@ -167,7 +167,7 @@ impl<H: Host> GroupLog<H> {
             return 0;
         }
         let segments = self.segments.as_ref().expect("only data groups take batches");
-        let batch = BatchRef::of(entry.index.0, entry.term.0, entry.data.clone());
+        let batch = BatchRef::of(entry);
         let first = Offset(batch.base_offset);
         debug_assert!(first >= state.next_offset, "offsets never run back");
         state.note_epoch(entry.term, first);

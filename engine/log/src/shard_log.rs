@@ -1,5 +1,6 @@
 //! One shard's log at work: what Raft wants written goes to the journal in one append per Ready; what is
-//! committed is spread to segments off the ack path; checkpoints free the oldest journal file when few are free.
+//! committed is spread to segments off the ack path, but for long runs, which go there first; checkpoints free the
+//! oldest journal file when few are free.
 //! It decides no offsets and no acks: durable Readys go up through [`LogEvents`].
 
 mod appends;

@@ -38,6 +38,11 @@ fn spec() -> ShardLogSpec {
     }
 }
 
+/// One of three voters.
+fn one_of_three() -> Point {
+    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
+}
+
 /// An engine without machines of its own.
 struct Quiet;
 

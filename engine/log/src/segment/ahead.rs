@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// A batch that the journal refers to.
 #[derive(Clone, Debug)]
-pub(crate) struct Referred {
+pub(super) struct Referred {
     /// A durable checkpoint of this index ends the reference.
     pub(crate) index: u64,
     /// None once another entry has taken its place.

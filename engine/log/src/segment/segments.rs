@@ -18,6 +18,7 @@ use flumen_io::Host;
 use flumen_io::local::Notify;
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
+use flumen_replication::Entry;
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -51,8 +52,9 @@ pub struct BatchRef {
 }
 
 impl BatchRef {
-    /// A batch that was validated, as the entry of an index and a term.
-    pub(crate) fn of(index: u64, term: u32, bytes: Bytes) -> BatchRef {
+    /// An entry that is a batch.
+    pub(crate) fn of(entry: &Entry) -> BatchRef {
+        let (index, term, bytes) = (entry.index.0, entry.term.0, entry.data.clone());
         let batch = BatchView::parse(&bytes).expect("a batch was validated when it was proposed");
         let (base_offset, last_offset) = (batch.base_offset().0, batch.last_offset().0);
         BatchRef { index, term, base_offset, last_offset, max_timestamp: batch.max_timestamp().0, bytes }

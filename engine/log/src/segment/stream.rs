@@ -6,7 +6,6 @@ use flumen_model::copy::copy;
 use std::collections::VecDeque;
 
 /// What is not taken yet.
-#[derive(Default)]
 pub(super) struct Stream(VecDeque<Bytes>);
 
 impl FromIterator<Bytes> for Stream {

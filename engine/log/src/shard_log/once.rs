@@ -11,7 +11,7 @@ use crate::segment::{BatchRef, Gate, Run, Segments};
 use flumen_io::{Host, Mono};
 use flumen_model::limits::RUN_BYTES_IN_FLIGHT_MAX;
 use flumen_model::{Code, GroupId, Offset, Result};
-use flumen_replication::{Entry, EntryKind, Write};
+use flumen_replication::{EntryKind, Write};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -130,16 +130,19 @@ impl<H: Host> ShardLog<H> {
             batches.clone().map(|entry| entry.data.len()).filter(|bytes| *bytes >= bytes_min / BATCH_PART);
         let is_long = self.once.is_on.get() && bytes_min > 0 && bytes.sum::<usize>() >= bytes_min;
         if is_long || segments.is_foreseeing() {
-            segments.foresee(batches.map(batch_of));
+            segments.foresee(batches.map(BatchRef::of));
         }
-        let may = is_long && !self.closing.get() && !self.is_full();
-        if !may || self.referred_bytes() >= self.journal_bytes() {
+        if !is_long || self.closing.get() || self.is_full() {
+            return None;
+        }
+        if self.referred_bytes() >= self.journal_bytes() {
+            self.checkpoint_referred();
             return None;
         }
         segments.plan_run(first, bytes_min / BATCH_PART)
     }
 
-    /// Bytes of all batches that the journal refers to.
+    /// Bytes of all batches that the journal refers to; groups that have none any more are not asked again.
     fn referred_bytes(&self) -> u64 {
         let mut sum = 0;
         self.once.referred.borrow_mut().retain(|group| {
@@ -147,9 +150,6 @@ impl<H: Host> ShardLog<H> {
             sum += bytes.unwrap_or(0);
             bytes > Some(0)
         });
-        if sum >= self.journal_bytes() {
-            self.checkpoint_referred();
-        }
         sum
     }
 
@@ -249,8 +249,4 @@ impl<H: Host> ShardLog<H> {
         }
         true
     }
-}
-
-fn batch_of(entry: &Entry) -> BatchRef {
-    BatchRef::of(entry.index.0, entry.term.0, entry.data.clone())
 }

@@ -9,11 +9,6 @@ use crate::superblock::Feature;
 use flumen_io::mem::DiskOp;
 use flumen_model::{Code, Lsn};
 
-/// One of three voters.
-fn one_of_three() -> Point {
-    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
-}
-
 /// What a leader of term 3 says when it begins a follower's log behind this index; all before it were records.
 fn snapshot(index: u64) -> (Write, Image) {
     let point = Point { index: Index(index), term: Term(3), ..one_of_three() };

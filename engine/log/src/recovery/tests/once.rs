@@ -4,6 +4,7 @@
 mod crashes;
 mod files;
 
+use super::outcome::OTHER;
 use super::*;
 use crate::superblock::Feature;
 use std::cell::{Cell, RefCell};
@@ -13,7 +14,6 @@ use std::path::PathBuf;
 const VALUE_BYTES: usize = 30_000;
 /// So many batches fill one of [`Quiet`]'s segments.
 const PER_SEGMENT: u64 = 34;
-const OTHER: GroupId = GroupId(GROUP.0 + 1);
 
 /// A batch that no other term or offset has.
 fn large(term: u32, offset: u64) -> Entry {
@@ -32,10 +32,6 @@ fn file_of(base_offset: u64) -> PathBuf {
 
 fn is_there(world: &MemWorld, base_offset: u64) -> bool {
     world.files().iter().any(|(path, _)| *path == file_of(base_offset))
-}
-
-fn one_of_three() -> Point {
-    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
 }
 
 /// Hears which Readys are durable.
