@@ -110,8 +110,9 @@ mod tests {
 
     #[test]
     fn a_long_buffer_is_used_again_for_a_length_near_its_own() {
-        let at = CoreBuf::to_fill(245 * BLOCK_BYTES).bytes().as_ptr();
+        // New memory is zeroed, also where the allocator gives the same address again.
+        CoreBuf::to_fill(245 * BLOCK_BYTES).bytes_mut()[9] = 1;
         let again = CoreBuf::to_fill(251 * BLOCK_BYTES);
-        assert_eq!((again.bytes().as_ptr(), again.bytes().len()), (at, 251 * BLOCK_BYTES));
+        assert_eq!((again.bytes()[9], again.bytes().len()), (1, 251 * BLOCK_BYTES));
     }
 }
