@@ -85,14 +85,7 @@ def a_group_shares_its_partitions(client, node):
     for partition in range(4):
         client.produce("shared", [(None, b"%d" % number, []) for number in range(10)], partition)
     one, two = client.member("team", "shared"), client.member("team", "shared")
-    seen = read_until(lambda: len(one.partitions()) == len(two.partitions()) == 2, one, two)
-    assert one.partitions() | two.partitions() == {0, 1, 2, 3}
-    # The first member may have read all of them: these only their owners of now can have.
-    for partition in range(4):
-        client.produce("shared", [(None, b"owned", [])], partition)
-    seen |= read_until(lambda: len(seen) == 44, one, two, seen=seen)
-    one.commit()
-    two.commit()
+    share_and_commit(client, "shared", one, two)
     two.leave()
     read_until(lambda: len(one.partitions()) == 4, one)
     client.produce("shared", [(None, b"new", [])], 3)
@@ -107,9 +100,7 @@ def a_group_moves_to_the_newer_protocol_and_back(client, node):
         client.produce("moving", numbered(10), partition)
     classic = client.classic()
     old = [classic.member("movers", "moving") for _ in range(2)]
-    seen = read_until(lambda: len(seen) == 40 and all(len(one.partitions()) == 2 for one in old), *old, seen=(seen := set()))
-    for one in old:
-        one.commit()
+    share_and_commit(client, "moving", *old)
     new = client.member("movers", "moving")
     everybody = [*old, new]
     again = read_until(lambda: sorted(len(one.partitions()) for one in everybody) == [1, 1, 2], *everybody)
@@ -122,8 +113,20 @@ def a_group_moves_to_the_newer_protocol_and_back(client, node):
     again |= read_until(lambda: len(last.partitions()) == 4, last)
     assert not again, f"{again} came again"
     client.produce("moving", [(None, b"new", [])], 3)
-    assert read_until(lambda: (3, 10) in news, last, seen=(news := set())) == {(3, 10)}, news
+    assert read_until(lambda: (3, 11) in news, last, seen=(news := set())) == {(3, 11)}, news
     last.leave()
+
+
+def share_and_commit(client, topic, one, two):
+    """Two members share four partitions of ten records, read them and one more of each, and commit."""
+    seen = read_until(lambda: len(one.partitions()) == len(two.partitions()) == 2, one, two)
+    assert one.partitions() | two.partitions() == {0, 1, 2, 3}
+    # The first member may have read all of them: these only their owners of now can have.
+    for partition in range(4):
+        client.produce(topic, [(None, b"owned", [])], partition)
+    read_until(lambda: len(seen) == 44, one, two, seen=seen)
+    one.commit()
+    two.commit()
 
 
 def read_until(done, *members, seen=None):
