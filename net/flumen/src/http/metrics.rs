@@ -264,7 +264,7 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         }),
         each("checkpoints", None, "Checkpoints written", |shard| Value::Counter(shard.log.checkpoints)),
         each("spread", bytes(), "Bytes written to segments", |shard| Value::Counter(shard.log.spread_bytes)),
-        each("written_once", bytes(), "Bytes of those that did not go through the journal", |shard| {
+        each("written_once", bytes(), "Bytes written to segments and not to the journal", |shard| {
             Value::Counter(shard.log.written_once_bytes)
         }),
         each("segments_sealed", None, "Segments that were closed", |shard| {
