@@ -3,6 +3,7 @@
 
 use super::index_file::IndexBlock;
 use super::lru::Lru;
+use super::names::Flushes;
 use super::room::Shortage;
 use super::spares::Spares;
 use crate::shortage::{Lack, Refusal};
@@ -62,6 +63,7 @@ pub struct OpenFiles<H: Host> {
     open_max: usize,
     pub(super) shortage: Shortage,
     pub(super) spares: Spares,
+    pub(super) flushes: Flushes,
     /// Nobody knows which names are on disk.
     pub(super) flush_failed: Cell<bool>,
 }
@@ -76,6 +78,7 @@ impl<H: Host> OpenFiles<H> {
             open_max,
             shortage: Shortage::default(),
             spares: Spares::default(),
+            flushes: Flushes::default(),
             flush_failed: Cell::new(false),
         }
     }
@@ -95,6 +98,11 @@ impl<H: Host> OpenFiles<H> {
     /// As many files may be open as at the beginning.
     pub(super) fn allow_all(&self) {
         self.files.borrow_mut().allow(self.open_max);
+    }
+
+    /// How many files may be open now.
+    pub(crate) fn allowed(&self) -> usize {
+        self.files.borrow().allowed()
     }
 
     /// A number for a partition's files, never given twice.

@@ -22,6 +22,11 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         self.max = max.max(1);
     }
 
+    /// How many it keeps at most.
+    pub(crate) fn allowed(&self) -> usize {
+        self.max
+    }
+
     /// Forgets so many of the least recently used values and returns them.
     pub(crate) fn forget_oldest(&mut self, count: usize) -> Vec<V> {
         (0..count).map_while(|_| self.take_oldest()).collect()

@@ -17,6 +17,7 @@ mod index_read;
 mod join;
 mod lost;
 mod lru;
+mod names;
 mod patch;
 mod pieces;
 mod read;

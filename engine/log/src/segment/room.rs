@@ -74,9 +74,12 @@ impl<H: Host> OpenFiles<H> {
     /// Makes a directory's names durable. A flush that failed may have lost names of any partition, and a later one might
     /// not tell: it fails the whole shard's.
     pub(crate) async fn sync_dir(&self, host: &H, dir: &Path) -> io::Result<()> {
+        let began = self.flushes.begin();
         let flushed = self.insist(host, || shortage::sync_dir(host, dir)).await;
-        if flushed.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-            self.flush_failed.set(true);
+        match &flushed {
+            Ok(()) => self.flushes.succeeded(dir, began),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(_) => self.flush_failed.set(true),
         }
         flushed
     }

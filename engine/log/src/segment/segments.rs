@@ -8,6 +8,7 @@ use super::cache::Cache;
 use super::files::{FileKind, OpenFiles, path};
 use super::gate::Gate;
 use super::lost::LostRanges;
+use super::names::Moment;
 use super::rewrite::Stretch;
 use super::sealed::SealedSegment;
 use super::state::SegmentsState;
@@ -104,7 +105,7 @@ pub(super) struct Inner {
     /// Files written since the last sync.
     pub(super) dirty: Vec<(u64, FileKind)>,
     /// Directories with new names since the last sync.
-    pub(super) dirty_dirs: Vec<PathBuf>,
+    pub(super) dirty_dirs: Vec<(PathBuf, Moment)>,
     /// The partition's directory is there and will be there after a crash, or is in `dirty_dirs`.
     pub(super) dir_made: bool,
     /// A flush failed: nobody knows what is on disk.

@@ -3,6 +3,7 @@
 //! has no descriptor for is no flush, and is waited for.
 
 use super::files::FileKind;
+use super::names::Moment;
 use super::segments::Segments;
 use flumen_io::{File, Host};
 use flumen_model::{Code, Error, Result};
@@ -10,10 +11,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 impl<H: Host> Segments<H> {
+    /// A directory has just got a name that must last.
     pub(super) fn note_dirty_dir(&self, dir: &Path) {
         let dirs = &mut self.inner_mut().dirty_dirs;
-        if !dir.as_os_str().is_empty() && !dirs.iter().any(|known| known == dir) {
-            dirs.push(dir.to_owned());
+        let now = self.spec.open_files.flushes.now();
+        match dirs.iter_mut().find(|(known, _)| known == dir) {
+            Some((_, named)) => *named = now,
+            None if dir.as_os_str().is_empty() => {}
+            None => dirs.push((dir.to_owned(), now)),
         }
     }
 
@@ -47,7 +52,7 @@ impl<H: Host> Segments<H> {
         result
     }
 
-    async fn sync_all(&self, host: &H, dirty: &[(u64, FileKind)], dirs: &[PathBuf]) -> Result<()> {
+    async fn sync_all(&self, host: &H, dirty: &[(u64, FileKind)], dirs: &[(PathBuf, Moment)]) -> Result<()> {
         let failed = |path: &Path, error: &io::Error| {
             Error::new(
                 Code::LogFailed,
@@ -65,8 +70,11 @@ impl<H: Host> Segments<H> {
             };
             file.sync_data().await.map_err(|error| failed(&path, &error))?;
         }
-        for dir in dirs {
-            self.spec.open_files.sync_dir(host, dir).await.map_err(|error| failed(dir, &error))?;
+        let files = &self.spec.open_files;
+        for (dir, named) in dirs {
+            if !files.flushes.cover(dir, *named) {
+                files.sync_dir(host, dir).await.map_err(|error| failed(dir, &error))?;
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use flumen_io::{Host, Mono};
 use flumen_model::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{GroupId, Result};
 use flumen_replication::Point;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,6 +20,10 @@ use std::time::Duration;
 pub(super) const PART_BYTES_MAX: usize = WRITE_GROUP_BYTES_MAX / 2;
 /// So long the oldest journal file waits for entries that others have yet to commit.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
+/// So many groups are flushed at once: few beside acks, which would wait behind them, and many when the journal is about to
+/// hold appends up. Flushes that come together share the device's.
+const AT_ONCE: usize = 4;
+const AT_ONCE_PRESSED: usize = 32;
 
 impl<H: Host> ShardLog<H> {
     /// Checkpoints start below this many free files: half the ring, so that spreading keeps ahead of appends.
@@ -120,19 +125,27 @@ impl<H: Host> ShardLog<H> {
         file_seq: u64,
         events: &Rc<dyn LogEvents>,
     ) -> Result<()> {
-        const AT_ONCE: usize = 4;
-        let todo: Vec<_> = logs.iter().filter(|log| log.needs(file_seq)).cloned().collect();
-        for some in todo.chunks(AT_ONCE) {
-            let mut running = Vec::with_capacity(AT_ONCE);
-            for log in some {
-                let (this, log, events) = (self.clone(), log.clone(), events.clone());
-                running.push(Box::pin(self.host.spawn(async move { this.checkpoint(&log, &*events).await })));
-            }
-            for one in running {
-                one.await?;
+        let mut running = VecDeque::new();
+        for log in logs.iter().filter(|log| log.needs(file_seq)) {
+            let (this, log, events) = (self.clone(), log.clone(), events.clone());
+            running
+                .push_back(Box::pin(self.host.spawn(async move { this.checkpoint(&log, &*events).await })));
+            while running.len() >= self.checkpoints_at_once() {
+                running.pop_front().expect("there are some").await?;
             }
         }
+        for one in running {
+            one.await?;
+        }
         Ok(())
+    }
+
+    fn checkpoints_at_once(&self) -> usize {
+        match self.journal.free_files() <= self.free_files_wanted() / 2 {
+            // Each holds a few descriptors, and may wait for one more.
+            true => (self.open_files.allowed() / 4).clamp(AT_ONCE, AT_ONCE_PRESSED),
+            false => AT_ONCE,
+        }
     }
 
     /// Spreads a group's batches unless they are few, makes them durable and queues the group's checkpoint.

@@ -2,7 +2,7 @@
 
 use super::outcome::{OTHER, next_file};
 use super::*;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 fn three_voters() -> Point {
     Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
@@ -178,4 +178,59 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         recovered.log.close();
         writer.await.expect("sound");
     });
+}
+
+/// Counts the groups whose batches were sent to their segments.
+struct Spreading(Cell<usize>);
+
+impl LogEvents for Spreading {
+    fn durable(&self, _: &[(GroupId, u64)]) {}
+
+    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(group)
+    }
+
+    fn checkpointed(&self, _: GroupId, _: Point) {}
+
+    fn roll_limits(&self, group: GroupId) -> RollLimits {
+        self.0.set(self.0.get() + 1);
+        Quiet.roll_limits(group)
+    }
+}
+
+#[test]
+fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_and_descriptors_allow() {
+    for (free_files, open_segments_max, at_once) in [(3, 4096, 4), (2, 4096, 32), (2, 32, 8)] {
+        run(&MemWorld::new(), 1, move |host| async move {
+            formatted(&host).await;
+            let spec =
+                ShardLogSpec { limits: Limits { open_segments_max, ..Limits::simulation() }, ..spec() };
+            let shard = recover(&host, spec, &mut Quiet).await.expect("sound").log;
+            let writing = shard.clone();
+            let writer = host.spawn(async move { writing.run_writer(Rc::new(Quiet)).await });
+            let create = |number: u32| {
+                let group = GroupId(GROUP.0 + u64::from(number));
+                shard.create_group(group, TOPIC, PartitionNumber(number), REPLICA, birth())
+            };
+            let large = entry_of(0, &[7; 40_000]);
+            for log in (0..50).map(create) {
+                shard.write(&log, 1, &Write { entries: vec![large.clone()], ..write(0..0, 2) });
+                shard.apply(&log, &large);
+            }
+            let filler = create(50);
+            while shard.journal().free_files() > free_files {
+                next_file(&host, &shard, &filler).await;
+            }
+            host.world().hang_disk(Duration::from_secs(1));
+            let (freeing, spreading) = (shard.clone(), Rc::new(Spreading(Cell::new(0))));
+            let events: Rc<dyn LogEvents> = spreading.clone();
+            let freed = host.spawn(async move { freeing.free_oldest(&events).await });
+            host.sleep(Duration::from_millis(500)).await;
+            assert_eq!(spreading.0.get(), at_once, "{free_files} free, {open_segments_max} descriptors");
+            assert!(freed.await.expect("space"));
+            assert_eq!(spreading.0.get(), 50);
+            shard.close();
+            writer.await.expect("sound");
+        });
+    }
 }

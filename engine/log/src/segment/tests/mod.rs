@@ -4,6 +4,7 @@ mod bytes_on_disk;
 mod damage;
 mod handle;
 mod model;
+mod names;
 mod recorder;
 mod repair;
 mod shortage;

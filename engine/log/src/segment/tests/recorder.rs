@@ -27,11 +27,22 @@ pub(super) struct Recorder {
     inner: MemHost,
     written: Written,
     protected: Protected,
+    flushed_dirs: Rc<RefCell<Vec<PathBuf>>>,
 }
 
 impl Recorder {
     pub(super) fn new(inner: MemHost) -> Recorder {
-        Recorder { inner, written: Written::default(), protected: Protected::default() }
+        Recorder {
+            inner,
+            written: Written::default(),
+            protected: Protected::default(),
+            flushed_dirs: Rc::default(),
+        }
+    }
+
+    /// How often a directory was flushed.
+    pub(super) fn flushes_of(&self, dir: &str) -> usize {
+        self.flushed_dirs.borrow().iter().filter(|flushed| *flushed == Path::new(dir)).count()
     }
 
     /// From now on no byte below `end` of a file may be written.
@@ -152,6 +163,7 @@ impl Host for Recorder {
         self.inner.create_dir_all(path)
     }
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
+        self.flushed_dirs.borrow_mut().push(path.to_owned());
         self.inner.sync_dir(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {

@@ -1,0 +1,58 @@
+//! Partitions share the directories above their own: a flush of one serves all that it came late enough for, and no others.
+
+use super::recorder::Recorder;
+use super::support::{SEED, batches, read_all, roll, run, spec_at};
+use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
+use flumen_io::mem::MemWorld;
+use std::rc::Rc;
+
+const TOPIC: &str = "/data/t/topic";
+
+fn dir(number: u64) -> String {
+    format!("{TOPIC}/{number}")
+}
+
+/// Begins partitions in rounds, each flushed when all of its round have their files; then the power fails. Gives the flushes
+/// of the topic's directory.
+fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
+    let world = MemWorld::new();
+    let (states, flushes) = run(&world, seed, move |host| async move {
+        let (host, open_files) = (Recorder::new(host), Rc::new(OpenFiles::new(64)));
+        let mut states = Vec::new();
+        for round in rounds {
+            let mut begun = Vec::new();
+            for &number in *round {
+                let spec =
+                    SegmentsSpec { dir: dir(number).into(), seed: SEED, open_files: open_files.clone() };
+                let segments = Segments::empty(spec);
+                batches(number, 20, 3000, false).into_iter().for_each(|batch| segments.push(batch));
+                segments.spread(&host, true, roll(1 << 20)).await.expect("space");
+                begun.push((number, segments));
+            }
+            for (number, segments) in begun {
+                segments.sync(&host).await.expect("sound");
+                states.push((number, segments.state().encode()));
+            }
+        }
+        (states, host.flushes_of(TOPIC))
+    });
+    world.crash(seed);
+    run(&world, seed, |host| async move {
+        for (number, state) in states {
+            let state = SegmentsState::decode(state).expect("intact");
+            let segments = Segments::restore(spec_at(&dir(number)), &state);
+            read_all(&host, &segments, &batches(number, 20, 3000, false), 0, 100_000).await;
+        }
+    });
+    flushes
+}
+
+#[test]
+fn partitions_that_begin_together_flush_their_topics_directory_once_and_all_outlive_the_power() {
+    (0..8).for_each(|seed| assert_eq!(flushes_of(&[&[0, 1, 2, 3, 4, 5]], seed), 1));
+}
+
+#[test]
+fn a_partition_that_begins_after_a_flush_does_not_rely_on_it() {
+    (0..8).for_each(|seed| assert_eq!(flushes_of(&[&[0, 1], &[2], &[3, 4]], seed), 3));
+}
