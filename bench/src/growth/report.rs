@@ -16,6 +16,7 @@ const TENFOLD_MAX: f64 = 12.5;
 struct Point {
     size: u64,
     seconds: Spread,
+    cpu_seconds: Spread,
     resident_bytes: Spread,
 }
 
@@ -28,6 +29,7 @@ struct Curve {
     points: Vec<Point>,
     /// The largest size's as multiples of those of a tenth of it, within each round.
     tenfold_time: Spread,
+    tenfold_cpu: Spread,
     tenfold_memory: Spread,
     holds: bool,
 }
@@ -47,19 +49,20 @@ impl Curve {
         let at = |size: u64| of_step().filter(move |one| one.size == size);
         let sizes: Vec<u64> = of_step().map(|one| one.size).collect::<BTreeSet<_>>().into_iter().collect();
         let (seconds, memory) = (|one: &Found| one.seconds, |one: &Found| one.resident_bytes as f64);
+        let cpu = |one: &Found| one.cpu_seconds;
         let point = |&size: &u64| {
-            let (seconds, resident_bytes) =
-                (Spread::of(at(size).map(seconds))?, Spread::of(at(size).map(memory))?);
-            Some(Point { size, seconds, resident_bytes })
+            let of = |get: fn(&Found) -> f64| Spread::of(at(size).map(get));
+            Some(Point { size, seconds: of(seconds)?, cpu_seconds: of(cpu)?, resident_bytes: of(memory)? })
         };
         let [.., tenth, largest] = sizes[..] else { return None };
         let tenfold = |get: fn(&Found) -> f64| {
             Spread::of(at(largest).zip(at(tenth)).map(|(much, little)| get(much) / get(little).max(1e-9)))
         };
-        let (tenfold_time, tenfold_memory) = (tenfold(seconds)?, tenfold(memory)?);
+        let (tenfold_time, tenfold_cpu, tenfold_memory) =
+            (tenfold(seconds)?, tenfold(cpu)?, tenfold(memory)?);
         let holds = tenfold_time.median.max(tenfold_memory.median) <= TENFOLD_MAX;
         let points = sizes.iter().map(point).collect::<Option<_>>()?;
-        Some(Curve { what: step.0, unit: step.1, points, tenfold_time, tenfold_memory, holds })
+        Some(Curve { what: step.0, unit: step.1, points, tenfold_time, tenfold_cpu, tenfold_memory, holds })
     }
 
     fn size(&self, size: u64) -> String {
@@ -73,17 +76,23 @@ impl Curve {
     fn verdict(&self) -> String {
         let times = |of: Spread| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
         let (time, memory) = (times(self.tenfold_time), times(self.tenfold_memory));
-        let verdict = if self.holds { "holds" } else { "MISSED" };
+        let (verdict, cpu) = (if self.holds { "holds" } else { "MISSED" }, times(self.tenfold_cpu));
         format!(
-            "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: {verdict}"
+            "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: {verdict}. \
+             Without its waits: {cpu} times the node's CPU time"
         )
     }
 
-    /// Size, time and memory of each point.
-    fn rows(&self) -> impl Iterator<Item = [String; 3]> {
-        self.points.iter().map(|Point { size, seconds, resident_bytes }| {
+    /// Size, time, CPU time and memory of each point.
+    fn rows(&self) -> impl Iterator<Item = [String; 4]> {
+        self.points.iter().map(|Point { size, seconds, cpu_seconds, resident_bytes }| {
             let time = format!("{:.2} s ({:.2}–{:.2})", seconds.median, seconds.min, seconds.max);
-            [self.size(*size), time, units::bytes(resident_bytes.median)]
+            [
+                self.size(*size),
+                time,
+                format!("{:.2} s", cpu_seconds.median),
+                units::bytes(resident_bytes.median),
+            ]
         })
     }
 
@@ -114,7 +123,7 @@ impl Curve {
         html::legend(page, &lines);
         let _ = write!(
             page,
-            "</figure><table class=\"narrow\"><tr><th>size</th><th>time</th><th>memory</th></tr>"
+            "</figure><table class=\"narrow\"><tr><th>size</th><th>time</th><th>CPU</th><th>memory</th></tr>"
         );
         for row in self.rows() {
             let _ = write!(page, "<tr><td>{}</td></tr>", row.join("</td><td>"));
@@ -147,8 +156,8 @@ impl Report {
         let mut text = String::new();
         for curve in &self.curves {
             let _ = writeln!(text, "{}", curve.title());
-            for [size, time, memory] in curve.rows() {
-                let _ = writeln!(text, "  {size:>18} {time:>28} {memory:>10}");
+            for [size, time, cpu, memory] in curve.rows() {
+                let _ = writeln!(text, "  {size:>18} {time:>28} {cpu:>10} of CPU {memory:>10}");
             }
             let _ = writeln!(text, "  {}\n", curve.verdict());
         }
@@ -181,6 +190,7 @@ mod tests {
             step: Step("count", "sheep"),
             size,
             seconds: slow * (size as f64).powi(time),
+            cpu_seconds: size as f64,
             resident_bytes: size.pow(memory as u32),
         };
         Report::of(&rounds.map(one).collect::<Vec<_>>(), Facts::default())
@@ -194,6 +204,15 @@ mod tests {
             report(2, 0)
                 .text()
                 .contains("100.0 (100.0–100.0) times the time, 1.0 (1.0–1.0) times the memory")
+        );
+    }
+
+    #[test]
+    fn time_that_went_into_waiting_is_told_from_the_nodes_own() {
+        assert!(
+            report(2, 0)
+                .text()
+                .contains("MISSED. Without its waits: 10.0 (10.0–10.0) times the node's CPU time")
         );
     }
 

@@ -7,22 +7,26 @@ use crate::verbs::node::SINGLE;
 use flumen_model::error::Result;
 use std::sync::Barrier;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(super) const GIGABYTE: u64 = 1_000_000_000;
 /// What each partition, and each connection, gets to write.
 const BATCHES_EACH: u64 = 32;
 const RECORDS_EACH: u64 = 500;
+/// A node that has spread nothing for so long keeps the rest in memory.
+const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
 
 const WIDE: Load = Load { topic: "bench-wide", records: 16, in_flight: 256, ..SINGLE };
 const CROWDED: Load = Load { topic: "bench-crowded", partitions: 16, ..SINGLE };
-/// Keeps everything, in small segments: there are sixteen times as many as with the default.
+/// Keeps everything, in small segments: there are sixteen times as many as with the default. Blank, so that a disk that
+/// compresses holds more of it than the machine has room for.
 const DEEP: Load = Load {
     topic: "bench-deep",
     partitions: 4,
     records: 2048,
     in_flight: 16,
     keep_bytes: Some(1 << 50),
+    is_blank: true,
     ..SINGLE
 };
 
@@ -38,6 +42,8 @@ pub(super) struct Found {
     pub(super) step: Step,
     pub(super) size: u64,
     pub(super) seconds: f64,
+    /// Of the node: waits for the disk are not in it.
+    pub(super) cpu_seconds: f64,
     /// Of the node, when the step is done.
     pub(super) resident_bytes: u64,
 }
@@ -61,13 +67,36 @@ pub(super) fn all(stored_bytes: u64) -> Vec<Work> {
     ]
 }
 
-fn found(step: Step, size: u64, began: Instant, node: &dyn Node) -> Result<Found> {
-    let seconds = began.elapsed().as_secs_f64();
-    Ok(Found { step, size, seconds, resident_bytes: node.counters()?.resident_bytes })
+/// When a step began, and the CPU time that its node had used by then.
+type Began = (Instant, Duration);
+
+fn begin(node: &dyn Node) -> Result<Began> {
+    let cpu = node.counters()?.cpu;
+    Ok((Instant::now(), cpu))
+}
+
+fn found(step: Step, size: u64, (began, cpu): Began, node: &dyn Node) -> Result<Found> {
+    let (seconds, counters) = (began.elapsed().as_secs_f64(), node.counters()?);
+    let cpu_seconds = counters.cpu.saturating_sub(cpu).as_secs_f64();
+    Ok(Found { step, size, seconds, cpu_seconds, resident_bytes: counters.resident_bytes })
 }
 
 fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
     run_count(node.producer(load)?.as_mut(), load.in_flight.into(), requests)
+}
+
+/// Waits until most of what was acked lies in segments: a little fits into journal and cache, and would be timed without the
+/// making of its files.
+fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
+    let (mut spread, mut since) = (0, Instant::now());
+    while spread < bytes / 10 * 9 && since.elapsed() < SPREAD_PATIENCE {
+        thread::sleep(Duration::from_millis(10));
+        let now = node.counters()?.bytes_spread;
+        if now > spread {
+            (spread, since) = (now, Instant::now());
+        }
+    }
+    Ok(())
 }
 
 /// Kills a node, and starts it until all partitions answer and one acks.
@@ -78,7 +107,7 @@ fn restart(
     (step, size): (Step, u64),
 ) -> Result<(Box<dyn Node>, Found)> {
     node.kill()?;
-    let began = Instant::now();
+    let began = (Instant::now(), Duration::ZERO);
     let node = site.nodes.open(&site.start)?;
     write(&*node, load, 1)?;
     let restarted = found(step, size, began, &*node)?;
@@ -87,8 +116,9 @@ fn restart(
 
 fn partitions(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
     let (node, load) = (site.nodes.open(&site.start)?, Load { partitions: count as u32, ..WIDE });
-    let began = Instant::now();
+    let began = begin(&*node)?;
     write(&*node, &load, count * BATCHES_EACH)?;
+    wait_for_segments(&*node, count * BATCHES_EACH * u64::from(WIDE.records * WIDE.record_bytes))?;
     let written = found(Step("make them, and write 128 KiB to each", "partitions"), count, began, &*node)?;
     let (_, restarted) = restart(site, &*node, &load, (Step("restart after kill -9", "partitions"), count))?;
     Ok(vec![written, restarted])
@@ -113,10 +143,10 @@ fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
     thread::scope(|scope| {
         let writers: Vec<_> = (0..count).map(|_| scope.spawn(writer)).collect();
         gate.wait();
-        let began = Instant::now();
+        let began = begin(&*node);
         gate.wait();
-        let written =
-            found(Step("each writes 500 records, one in flight", "connections"), count, began, &*node);
+        let step = Step("each writes 500 records, one in flight", "connections");
+        let written = began.and_then(|began| found(step, count, began, &*node));
         gate.wait();
         writers
             .into_iter()
@@ -127,11 +157,11 @@ fn connections(site: &Site<'_>, count: u64) -> Result<Vec<Found>> {
 
 fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Found>> {
     let node = site.nodes.open(&site.start)?;
-    let began = Instant::now();
+    let began = begin(&*node)?;
     write(&*node, &DEEP, bytes.div_ceil(u64::from(DEEP.records * DEEP.record_bytes)))?;
     let written = found(Step("write", "bytes"), bytes, began, &*node)?;
     let (node, restarted) = restart(site, &*node, &DEEP, (Step("restart after kill -9", "bytes"), bytes))?;
-    let began = Instant::now();
+    let began = begin(&*node)?;
     read_to_end(&*node, DEEP.topic, || false)?;
     Ok(vec![written, restarted, found(Step("catch up from the start", "bytes"), bytes, began, &*node)?])
 }
