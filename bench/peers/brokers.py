@@ -158,6 +158,26 @@ class Iggy(Brokers):
         wait_for(self.processes[0], port, output.name)
 
 
+class Bare(Brokers):
+    """No broker: the least that answers librdkafka, with a durable write before each ack."""
+
+    def start(self, binary: str, directory: str) -> None:
+        [port] = free_ports(1)
+        self.address = f"127.0.0.1:{port}"
+        os.makedirs(directory)
+        with open(f"{directory}/output", "w") as output:
+            self.processes.append(subprocess.Popen([binary, str(port), f"{directory}/file"], stdout=output, stderr=output))
+        wait_for(self.processes[0], port, output.name)
+
+
+def compiled(name: str, *libraries: str) -> str:
+    """The path of a program in C of this folder, once it is built."""
+    program = f"{TARGET}/peers/{name}"
+    if subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", program, f"{HERE}/{name}.c", *libraries]).returncode:
+        raise SystemExit("this needs a C compiler and librdkafka's headers: apt-get install gcc librdkafka-dev")
+    return program
+
+
 def kafka_jars() -> str:
     """The folder with Kafka's broker, which is fetched once."""
     jars = f"{TARGET}/peers/kafka-{KAFKA_VERSION}"

@@ -179,8 +179,8 @@ static void single(const char *address, const char *name, size_t bytes, int seco
     print_latency(count, (now() - began) / 1e9);
 }
 
-/* As fast as it goes, to all partitions. */
-static void bulk(const char *address, const char *name, size_t bytes, int seconds) {
+/* To all partitions, as fast as it goes or at a rate of records a second. */
+static void bulk(const char *address, const char *name, size_t bytes, int seconds, long rate) {
     rd_kafka_t *producer = client(RD_KAFKA_PRODUCER, address, NULL);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(producer, name, NULL);
     led(producer, name);
@@ -191,6 +191,7 @@ static void bulk(const char *address, const char *name, size_t bytes, int second
         for (int at = 0; at < IN_A_ROW; at++) produce(topic, producer, RD_KAFKA_PARTITION_UA, bytes, NULL);
         count += IN_A_ROW;
         rd_kafka_poll(producer, 0);
+        while (rate && now() < began + count * SECOND / rate) usleep(1000);
     }
     rd_kafka_flush(producer, PATIENCE_SECONDS * 1000);
     if (delivered != count) die("%ld of %ld records were acked", delivered, count);
@@ -301,7 +302,7 @@ int main(int count, char **words) {
     if (!strcmp(verb, "create")) create(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "delete")) drop(address, topic);
     else if (!strcmp(verb, "single")) single(address, topic, number[0], number[1]);
-    else if (!strcmp(verb, "bulk")) bulk(address, topic, number[0], number[1]);
+    else if (!strcmp(verb, "bulk")) bulk(address, topic, number[0], number[1], number[2]);
     else if (!strcmp(verb, "read")) read_back(address, topic, number[0], number[1]);
     else if (!strcmp(verb, "open")) open_loop(address, topic, number[0], number[1], number[2], number[3]);
     else if (!strcmp(verb, "idle")) idle(address, topic, number[0], number[1], number[2]);

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
-from brokers import Brokers, Flumen, Kafka
+from brokers import Bare, Brokers, Flumen, Kafka
 from disk import Limit
 from table import Figure
 
@@ -31,7 +31,7 @@ class Load:
 
     def __init__(self, program: list[str], broker: Brokers, nodes: int, limit: Limit | None) -> None:
         self.program, self.broker, self.nodes, self.limit = program, broker, nodes, limit
-        self.speaks_kafka = isinstance(broker, Kafka | Flumen)
+        self.speaks_kafka = isinstance(broker, Kafka | Bare | Flumen)
 
     def __call__(self, verb: str, topic: str, *numbers: float, meanwhile: Callable[[], None] = lambda: None) -> dict[str, float]:
         """What the load printed, and the broker's processor seconds from its "begin" to its end."""
@@ -95,11 +95,26 @@ def bulk(load: Load, options: Namespace, partitions: int, record_bytes: int) -> 
         raise RuntimeError("bulk wrote too few records to time their reading: give more --seconds")
     name = f"bulk, {partitions} × {record_bytes} B"
     cached, flushed = (1.0, None) if record_bytes == RECORD_BYTES else (0.95, 1.8)
-    yield Figure(f"{name}: records/s", cached, flushed, more_is_better=True), sent["records"] / sent["seconds"]
-    yield Figure(f"{name}: broker's CPU a record, µs"), sent["cpu_seconds"] / sent["records"] * 1e6
+    # It reads no request while it writes, so there it is no limit for anybody.
+    if not isinstance(load.broker, Bare):
+        yield Figure(f"{name}: records/s", cached, flushed, more_is_better=True), sent["records"] / sent["seconds"]
+        yield Figure(f"{name}: broker's CPU a record, µs"), sent["cpu_seconds"] / sent["records"] * 1e6
     yield Figure(f"{name}: read back, records/s", 1.5, more_is_better=True), read["records"] / read["seconds"]
     yield Figure(f"{name}: read back, broker's CPU a record, µs"), read["cpu_seconds"] / read["records"] * 1e6
     yield Figure(f"{name}: read back, client's CPU a record, µs"), read["client_cpu_seconds"] / read["records"] * 1e6
+
+
+def beside(load: Load, options: Namespace) -> Figures:
+    """One record in flight, while another client writes 100 MB a second to a topic of eight partitions."""
+    if isinstance(load.broker, Bare):
+        # It has one topic at a time.
+        return
+    found: dict[str, float] = {}
+    with load.topic(1) as small, load.topic(8) as large:
+        load("bulk", large, 1000, options.seconds + 2, 100_000,
+             meanwhile=lambda: found.update(load("single", small, RECORD_BYTES, options.seconds)))
+    yield Figure("one in flight beside 100 MB/s: p50, µs"), found["p50_us"]
+    yield Figure("one in flight beside 100 MB/s: p99, µs"), found["p99_us"]
 
 
 def many(load: Load, options: Namespace) -> Figures:
@@ -145,6 +160,7 @@ PARTS = {
         for size in (RECORD_BYTES, 1024)
         for partitions in (1, 8)
     ],
+    "beside": [Part(beside)],
     "many": [Part(many)],
     "idle": [Part(idle, once=True)],
     "killed": [Part(killed)],

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from statistics import median
 from typing import NamedTuple
 
-CACHED, FLUSHED, FLUMEN = "Kafka, page cache", "Kafka, `flush.messages=1`", "Flumen"
+CACHED, FLUSHED, BARE, FLUMEN = "Kafka, page cache", "Kafka, `flush.messages=1`", "Bare", "Flumen"
 
 
 class Figure(NamedTuple):
