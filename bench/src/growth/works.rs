@@ -18,15 +18,13 @@ const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
 
 const WIDE: Load = Load { topic: "bench-wide", records: 16, in_flight: 256, ..SINGLE };
 const CROWDED: Load = Load { topic: "bench-crowded", partitions: 16, ..SINGLE };
-/// Keeps everything, in small segments: there are sixteen times as many as with the default. Blank, so that a disk that
-/// compresses holds more of it than the machine has room for.
+/// Keeps everything, in small segments: there are sixteen times as many as with the default.
 const DEEP: Load = Load {
     topic: "bench-deep",
     partitions: 4,
     records: 2048,
     in_flight: 16,
     keep_bytes: Some(1 << 50),
-    is_blank: true,
     ..SINGLE
 };
 

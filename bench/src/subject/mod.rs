@@ -49,8 +49,6 @@ pub struct Load {
     pub keep_bytes: Option<u64>,
     /// An ack only promises a quorum's memory: `quorum-memory`. Only for a topic that is created by this load.
     pub in_memory: bool,
-    /// Values are zeros; else they cannot be compressed.
-    pub is_blank: bool,
 }
 
 /// Records taken by a reader.

@@ -211,7 +211,6 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 const SHORT: Closed = Closed { window: 8, warm_up: Duration::ZERO, length: Duration::from_secs(1) };
 

@@ -101,7 +101,6 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 const SHORT: Duration = Duration::from_millis(500);
 

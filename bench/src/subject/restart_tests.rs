@@ -106,7 +106,6 @@ fn data_is_stored_once_and_the_journal_turned_before_every_kill() {
         until: Until::Acked,
         keep_bytes: None,
         in_memory: false,
-        is_blank: false,
     };
     let stored = Stored { load, stored_bytes: STORED_BYTES };
     let mut part = Restart::new(&Arc::new(stage), &nodes, "any", "restart", stored);

@@ -246,8 +246,7 @@ fn odd() -> Error {
 fn batch_of(load: &Load) -> Result<Bytes> {
     let mut builder = BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, Compression::None)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-    // A generator of this kind never leaves zero.
-    let mut state = if load.is_blank { 0 } else { 0x2545_f491_4f6c_dd1du64 };
+    let mut state = 0x2545_f491_4f6c_dd1du64;
     let mut value = vec![0; load.record_bytes as usize];
     for _ in 0..load.records {
         for byte in &mut value {

@@ -29,7 +29,6 @@ pub(super) const BATCHES: Load = Load {
     until: Until::Delivered,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 /// One record that fills a batch of 1 MiB, the header left over.
 pub(super) const LARGE: Load = Load {
@@ -41,7 +40,6 @@ pub(super) const LARGE: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 pub(super) const MANY: Load = Load { topic: "bench-many", partitions: 1_000, ..OPEN };
 

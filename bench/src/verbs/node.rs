@@ -25,7 +25,6 @@ pub const SINGLE: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 
 /// The same, as many in flight as the due times ask for.

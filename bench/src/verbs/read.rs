@@ -28,7 +28,6 @@ pub(super) const STORED: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 const TAIL: Load = Load { topic: "bench-tail", until: Until::Delivered, ..SINGLE };
 

@@ -28,7 +28,6 @@ const LOAD: Load = Load {
     until: Until::Acked,
     keep_bytes: None,
     in_memory: false,
-    is_blank: false,
 };
 
 /// The plan of `bench restart`. Only nodes that this program starts can be killed.

@@ -4,10 +4,6 @@ use super::outcome::{OTHER, next_file};
 use super::*;
 use std::cell::{Cell, RefCell};
 
-fn three_voters() -> Point {
-    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
-}
-
 /// Entries of a later term take the place of all from this offset on.
 fn replaced(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
     let entries = offsets.map(|offset| Entry { term: Term(term), ..entry(offset) }).collect();
@@ -35,7 +31,7 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
             formatted(&host).await;
             let (recovered, writer) = opened(&host).await;
             let shard = &recovered.log;
-            let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, three_voters());
+            let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
             shard.write(&log, 1, &write(0..20, 4));
             next_file(&host, shard, &filler).await;
@@ -69,7 +65,7 @@ fn a_file_with_open_entries_is_free_once_they_are_applied() {
         formatted(&host).await;
         let (recovered, writer) = opened(&host).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, three_voters());
+        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..5, 1));
         next_file(&host, shard, &filler).await;
@@ -91,7 +87,7 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
         formatted(&host).await;
         let (recovered, writer) = opened(&host).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, three_voters());
+        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         // Open entries in two files, replaced from the first one on in a third.
         shard.write(&log, 1, &write(0..10, 4));
@@ -147,7 +143,7 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         formatted(&host).await;
         let (recovered, writer) = opened(&host).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, three_voters());
+        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..20, 4));
         (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
