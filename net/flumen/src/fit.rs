@@ -5,6 +5,7 @@ mod choice;
 mod disk;
 mod facts;
 mod groups;
+mod interrupts;
 
 use crate::config::Config;
 use choice::Choice;

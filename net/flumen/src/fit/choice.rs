@@ -34,7 +34,10 @@ impl Choice {
         let shards = shards(config, facts);
         fitted.shards = Some(shards);
         if config.cores == Cores::Auto {
-            fitted.cores = Cores::List(neighbours(facts, cores(config, facts).min(shards.into())));
+            let mut cpus = neighbours(facts, cores(config, facts).min(shards.into()));
+            // The first shard has the groups' commits and the first partition: its acks come soonest where the disk answers.
+            cpus.sort_by_key(|cpu| Some(*cpu) != facts.cpu_of_disk);
+            fitted.cores = Cores::List(cpus);
         }
         // Whose time on its CPUs is rationed must not spend it on waiting awake.
         let is_rationed = facts.cpu_milli.is_some_and(|milli| milli < 1000 * facts.cpus.len() as u64);

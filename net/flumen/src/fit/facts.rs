@@ -2,6 +2,7 @@
 //! the node starts; what they mean is the choice's business.
 
 use super::groups::Groups;
+use super::interrupts;
 use crate::config::Config;
 use crate::machine;
 use flumen_log::superblock::Superblock;
@@ -23,6 +24,8 @@ pub(super) struct Facts {
     pub(super) cpus: Vec<usize>,
     /// The one that this process runs on.
     pub(super) cpu_here: Option<usize>,
+    /// The one that takes the interrupts of the data's disk, where one takes them all.
+    pub(super) cpu_of_disk: Option<usize>,
     /// What control groups give of them, in thousandths of a CPU.
     pub(super) cpu_milli: Option<u64>,
     /// Memory, of the machine or of control groups.
@@ -59,15 +62,20 @@ impl Facts {
         let root = Root::system();
         let groups = Groups::of(&root);
         let memory = memory_bytes(&root);
+        let stored_on = Fingerprint::of_directory(&config.data);
         Ok(Facts {
             cpus: machine::cpus(config)?,
             cpu_here: cpu_here(&root),
+            cpu_of_disk: match &stored_on.disks[..] {
+                [disk] => interrupts::cpu_of(&root, &disk.name),
+                _ => None,
+            },
             cpu_milli: groups.cpu_milli,
             memory_bytes: memory.into_iter().chain(groups.memory_bytes).min(),
             descriptors: raise_descriptors(),
             // Some filesystems count nothing, as those of the kernel.
             space: Space::of(&root.nearest_existing(&config.data)).ok().filter(|space| space.total > 0),
-            memory_disk: memory_disk(&config.data),
+            memory_disk: memory_disk(stored_on),
             directory: directory(&config.data),
         })
     }
@@ -98,8 +106,7 @@ fn raise_descriptors() -> (u64, u64) {
     }
 }
 
-fn memory_disk(data: &Path) -> Option<String> {
-    let Fingerprint { filesystem, disks, .. } = Fingerprint::of_directory(data);
+fn memory_disk(Fingerprint { filesystem, disks, .. }: Fingerprint) -> Option<String> {
     if MEMORY_FILESYSTEMS.contains(&filesystem.as_str()) {
         return Some(filesystem);
     }

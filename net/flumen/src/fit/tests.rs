@@ -18,6 +18,7 @@ fn machine(cpus: usize) -> Facts {
     Facts {
         cpus: (0..cpus).collect(),
         cpu_here: Some(0),
+        cpu_of_disk: None,
         cpu_milli: None,
         memory_bytes: Some(64 * GIB),
         descriptors: (1 << 20, 1 << 20),
@@ -204,6 +205,17 @@ fn containers_of_one_host_do_not_crowd_on_its_first_cpus() {
     assert_eq!(taken(99), Cores::List(vec![0, 1, 2]), "a CPU that is not ours");
 }
 
+#[test]
+fn the_first_shard_runs_where_the_disk_answers_if_that_is_one_of_the_cpus_chosen() {
+    let taken = |settings, cpu| {
+        let facts = Facts { cpu_of_disk: Some(cpu), cpu_milli: Some(3000), ..machine(8) };
+        Choice::of(&configured(settings), &facts).unwrap().config.cores
+    };
+    assert_eq!(taken(&[], 2), Cores::List(vec![2, 0, 1]));
+    assert_eq!(taken(&[], 7), Cores::List(vec![0, 1, 2]), "containers would crowd there");
+    assert_eq!(taken(&[("cores", "0-2")], 2), Cores::List(vec![0, 1, 2]), "somebody chose");
+}
+
 prop_compose! {
     fn any_machine()(
         first in 0usize..9, cpus in 1usize..200, here in 0usize..300, milli in prop::option::of(1u64..300_000),
@@ -213,6 +225,7 @@ prop_compose! {
         Facts {
             cpus: (first..first + cpus).collect(),
             cpu_here: Some(here),
+            cpu_of_disk: Some(here / 2),
             cpu_milli: milli,
             memory_bytes: memory,
             descriptors: (soft, soft + more),
