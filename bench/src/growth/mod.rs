@@ -1,6 +1,7 @@
 //! `bench growth`: the same work at a hundredth, a tenth and all of a large size, each on a new node. Time and memory must grow no
 //! faster than the work.
 
+mod disk;
 mod report;
 mod works;
 
@@ -25,7 +26,7 @@ pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
     sys::descriptors_max().map_err(|error| failed("cannot allow a thousand connections", error))?;
     let (dir, cpu) = (ground.stage.path().join("growth"), ground.stage.pins.server);
-    let site = Site { nodes, start: Start { server: None, dir, cpu, host: ground.host.name(), spins: true } };
+    let site = Site { nodes, start: Start::usual(dir, cpu, ground.host.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
     let (mut found, mut done) = (Vec::new(), 0..);
     for round in 0..usize::from(common.rounds) {
@@ -34,8 +35,7 @@ pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes
                 let size = work.largest / PARTS[(round + turn) % PARTS.len()];
                 progress.part(done.next().unwrap_or(0), round, work.name);
                 found.extend((work.run)(&site, size)?);
-                std::fs::remove_dir_all(&site.start.dir)
-                    .map_err(|error| failed("cannot remove a node's data", error))?;
+                site.clear()?;
             }
         }
     }

@@ -18,6 +18,7 @@ struct Point {
     seconds: Spread,
     cpu_seconds: Spread,
     resident_bytes: Spread,
+    disk_seconds: Option<Spread>,
 }
 
 /// One step of a work at all sizes.
@@ -31,6 +32,8 @@ struct Curve {
     tenfold_time: Spread,
     tenfold_cpu: Spread,
     tenfold_memory: Spread,
+    /// The same of the bare disk, for steps whose work is its bytes.
+    tenfold_disk: Option<Spread>,
     holds: bool,
 }
 
@@ -52,17 +55,36 @@ impl Curve {
         let cpu = |one: &Found| one.cpu_seconds;
         let point = |&size: &u64| {
             let of = |get: fn(&Found) -> f64| Spread::of(at(size).map(get));
-            Some(Point { size, seconds: of(seconds)?, cpu_seconds: of(cpu)?, resident_bytes: of(memory)? })
+            let disk_seconds = Spread::of(at(size).filter_map(|one| one.disk_seconds));
+            Some(Point {
+                size,
+                seconds: of(seconds)?,
+                cpu_seconds: of(cpu)?,
+                resident_bytes: of(memory)?,
+                disk_seconds,
+            })
         };
         let [.., tenth, largest] = sizes[..] else { return None };
+        let rounds = || at(largest).zip(at(tenth));
         let tenfold = |get: fn(&Found) -> f64| {
-            Spread::of(at(largest).zip(at(tenth)).map(|(much, little)| get(much) / get(little).max(1e-9)))
+            Spread::of(rounds().map(|(much, little)| get(much) / get(little).max(1e-9)))
         };
+        let tenfold_disk =
+            Spread::of(rounds().filter_map(|(much, little)| Some(much.disk_seconds? / little.disk_seconds?)));
         let (tenfold_time, tenfold_cpu, tenfold_memory) =
             (tenfold(seconds)?, tenfold(cpu)?, tenfold(memory)?);
         let holds = tenfold_time.median.max(tenfold_memory.median) <= TENFOLD_MAX;
         let points = sizes.iter().map(point).collect::<Option<_>>()?;
-        Some(Curve { what: step.0, unit: step.1, points, tenfold_time, tenfold_cpu, tenfold_memory, holds })
+        Some(Curve {
+            what: step.0,
+            unit: step.1,
+            points,
+            tenfold_time,
+            tenfold_cpu,
+            tenfold_memory,
+            tenfold_disk,
+            holds,
+        })
     }
 
     fn size(&self, size: u64) -> String {
@@ -77,16 +99,21 @@ impl Curve {
         let times = |of: Spread| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
         let (time, memory) = (times(self.tenfold_time), times(self.tenfold_memory));
         let (verdict, cpu) = (if self.holds { "holds" } else { "MISSED" }, times(self.tenfold_cpu));
+        let disk =
+            self.tenfold_disk.map(|disk| format!(". The bare disk took {} times as long", times(disk)));
+        let disk = disk.unwrap_or_default();
         format!(
             "ten times the size: {time} times the time, {memory} times the memory; at most {TENFOLD_MAX}: {verdict}. \
-             Without its waits: {cpu} times the node's CPU time"
+             Without its waits: {cpu} times the node's CPU time{disk}"
         )
     }
 
     /// Size, time, CPU time and memory of each point.
     fn rows(&self) -> impl Iterator<Item = [String; 4]> {
-        self.points.iter().map(|Point { size, seconds, cpu_seconds, resident_bytes }| {
-            let time = format!("{:.2} s ({:.2}–{:.2})", seconds.median, seconds.min, seconds.max);
+        self.points.iter().map(|Point { size, seconds, cpu_seconds, resident_bytes, disk_seconds }| {
+            let disk =
+                disk_seconds.map(|disk| format!(", the bare disk {:.2} s", disk.median)).unwrap_or_default();
+            let time = format!("{:.2} s ({:.2}–{:.2}){disk}", seconds.median, seconds.min, seconds.max);
             [
                 self.size(*size),
                 time,
@@ -101,11 +128,17 @@ impl Curve {
             let first = get(&self.points[0]).max(1e-9);
             self.points.iter().map(|point| (point.size as f64, get(point) / first)).collect()
         };
-        let all = [
+        let mut all = vec![
             ("time", line(|point| point.seconds.median)),
             ("memory", line(|point| point.resident_bytes.median)),
             ("work", line(|point| point.size as f64)),
         ];
+        if self.tenfold_disk.is_some() {
+            all.push((
+                "the bare disk's time",
+                line(|point| point.disk_seconds.map_or(0.0, |disk| disk.median)),
+            ));
+        }
         let lines = all.iter().zip(0..).map(|((name, points), colour)| Line {
             name,
             bold: colour == 0,
@@ -157,7 +190,7 @@ impl Report {
         for curve in &self.curves {
             let _ = writeln!(text, "{}", curve.title());
             for [size, time, cpu, memory] in curve.rows() {
-                let _ = writeln!(text, "  {size:>18} {time:>28} {cpu:>10} of CPU {memory:>10}");
+                let _ = writeln!(text, "  {size:>18} {time:>52} {cpu:>10} of CPU {memory:>10}");
             }
             let _ = writeln!(text, "  {}\n", curve.verdict());
         }
@@ -192,6 +225,7 @@ mod tests {
             seconds: slow * (size as f64).powi(time),
             cpu_seconds: size as f64,
             resident_bytes: size.pow(memory as u32),
+            disk_seconds: (time > 1).then_some(slow * (size as f64).powi(3)),
         };
         Report::of(&rounds.map(one).collect::<Vec<_>>(), Facts::default())
     }
@@ -214,6 +248,16 @@ mod tests {
                 .text()
                 .contains("MISSED. Without its waits: 10.0 (10.0–10.0) times the node's CPU time")
         );
+    }
+
+    #[test]
+    fn the_bare_disk_is_told_beside_a_step_that_has_one() {
+        let (with, without) = (report(2, 0), report(1, 0));
+        assert!(with.text().contains("The bare disk took 1000.0 (1000.0–1000.0) times as long"));
+        assert!(
+            with.text().contains("the bare disk 2000.00 s") && with.page().contains("<title>the bare disk")
+        );
+        assert!(!without.text().contains("bare") && !without.page().contains("<title>the bare disk"));
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! The works that grow: many partitions, many connections, much that is stored. Each is done to its end and timed as a whole.
 
+use super::disk;
 use crate::drive::run_count;
+use crate::fault::failed;
 use crate::subject::parts::read_to_end;
 use crate::subject::{Load, Node, Nodes, Start};
 use crate::verbs::node::SINGLE;
 use flumen_model::error::Result;
+use std::fs;
 use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -34,6 +37,14 @@ pub(super) struct Site<'a> {
     pub(super) start: Start,
 }
 
+impl Site<'_> {
+    /// Empties the directory. The node must have ended.
+    pub(super) fn clear(&self) -> Result<()> {
+        let cleared = fs::remove_dir_all(&self.start.dir).and_then(|()| fs::create_dir(&self.start.dir));
+        cleared.map_err(|error| failed("cannot remove a node's data", error))
+    }
+}
+
 /// One step of a work at one size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
@@ -44,6 +55,8 @@ pub(super) struct Found {
     pub(super) cpu_seconds: f64,
     /// Of the node, when the step is done.
     pub(super) resident_bytes: u64,
+    /// What the bare disk took for as many bytes, where they are the work.
+    pub(super) disk_seconds: Option<f64>,
 }
 
 /// What is done, and what its size counts.
@@ -76,7 +89,14 @@ fn begin(node: &dyn Node) -> Result<Began> {
 fn found(step: Step, size: u64, (began, cpu): Began, node: &dyn Node) -> Result<Found> {
     let (seconds, counters) = (began.elapsed().as_secs_f64(), node.counters()?);
     let cpu_seconds = counters.cpu.saturating_sub(cpu).as_secs_f64();
-    Ok(Found { step, size, seconds, cpu_seconds, resident_bytes: counters.resident_bytes })
+    Ok(Found {
+        step,
+        size,
+        seconds,
+        cpu_seconds,
+        resident_bytes: counters.resident_bytes,
+        disk_seconds: None,
+    })
 }
 
 fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
@@ -159,7 +179,19 @@ fn stored(site: &Site<'_>, bytes: u64) -> Result<Vec<Found>> {
     write(&*node, &DEEP, bytes.div_ceil(u64::from(DEEP.records * DEEP.record_bytes)))?;
     let written = found(Step("write", "bytes"), bytes, began, &*node)?;
     let (node, restarted) = restart(site, &*node, &DEEP, (Step("restart after kill -9", "bytes"), bytes))?;
+    // A cache would hold much of a small size and nothing of a large one.
+    node.kill()?;
+    let node = site.nodes.open(&Start { caches: false, ..site.start.clone() })?;
+    write(&*node, &DEEP, 1)?;
     let began = begin(&*node)?;
     read_to_end(&*node, DEEP.topic, || false)?;
-    Ok(vec![written, restarted, found(Step("catch up from the start", "bytes"), bytes, began, &*node)?])
+    let read = found(Step("catch up from the start", "bytes"), bytes, began, &*node)?;
+    node.kill()?;
+    site.clear()?;
+    let disk = disk::write_and_read(&site.start.dir, bytes)?;
+    Ok(vec![
+        Found { disk_seconds: Some(disk.write_seconds), ..written },
+        restarted,
+        Found { disk_seconds: Some(disk.read_seconds), ..read },
+    ])
 }

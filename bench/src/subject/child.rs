@@ -171,7 +171,7 @@ mod tests {
             command
         });
         let cpu = sys::allowed_cpus().unwrap()[0];
-        let start = Start { server: None, dir: dir.path().join("node"), cpu, host: "any", spins: true };
+        let start = Start::usual(dir.path().join("node"), cpu, "any");
         let error = nodes.open(&start).err().unwrap();
         assert_eq!(error.code, Code::Closed);
         assert!(error.message.contains("the directory is locked"), "{error}");

@@ -110,6 +110,15 @@ pub struct Start {
     pub host: &'static str,
     /// Whether a started node's idle core spins as it does by default; else it sleeps at once.
     pub spins: bool,
+    /// Whether a started node keeps its newest records in memory as it does by default; else hardly any.
+    pub caches: bool,
+}
+
+impl Start {
+    /// A node to start, with its defaults.
+    pub(crate) fn usual(dir: PathBuf, cpu: usize, host: &'static str) -> Start {
+        Start { server: None, dir, cpu, host, spins: true, caches: true }
+    }
 }
 
 /// Where nodes come from: the binary knows how to start one, the client how to reach it.

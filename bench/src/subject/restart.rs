@@ -50,7 +50,7 @@ impl Restart {
 
     fn open(&self) -> Result<Arc<dyn Node>> {
         let dir = self.stage.path().join(self.name);
-        let start = Start { server: None, dir, cpu: self.stage.pins.server, host: self.host, spins: true };
+        let start = Start::usual(dir, self.stage.pins.server, self.host);
         self.nodes.open(&start).map(Arc::from)
     }
 

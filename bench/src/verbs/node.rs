@@ -72,7 +72,7 @@ fn start(name: &str, host: &HostEntry, ground: &Ground, common: &Common) -> Resu
     }
     let dir = ground.stage.path().join(format!("{name}{suffix}"));
     let cpu = ground.stage.pins.server;
-    Ok(Start { server: common.server.clone(), dir, cpu, host: host.name(), spins: true })
+    Ok(Start { server: common.server.clone(), ..Start::usual(dir, cpu, host.name()) })
 }
 
 fn begin(start: Start, suffix: String, ground: &Ground, nodes: &Arc<dyn Nodes>) -> Result<Scene> {

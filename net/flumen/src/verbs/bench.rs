@@ -50,6 +50,9 @@ fn start_command(program: &Path, journal_mib: u32, start: &Start, address: Socke
     if !start.spins {
         command.args(["--set", "spin_us=0"]);
     }
+    if !start.caches {
+        command.args(["--set", "cache_bytes=1MiB"]);
+    }
     command.arg("--native").arg(address.to_string());
     command.arg("--cores").arg(start.cpu.to_string());
     command.arg("--data").arg(&start.dir);
