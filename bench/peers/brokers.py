@@ -1,12 +1,15 @@
 """The clusters that are held against each other, of one broker or several: each broker in a directory of its own, on free
 ports of this machine."""
 
+import contextlib
 import os
 import re
 import signal
 import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
 KAFKA_VERSION, NATS_VERSION = "4.3.1", "2.15.3"
 HERE = os.path.dirname(os.path.realpath(__file__))
@@ -99,8 +102,13 @@ class Kafka(Brokers):
 
 
 class Flumen(Brokers):
+    def first_cpu(self) -> int:
+        """The CPU of the first node's first core: a node's only partition lies there."""
+        threads = Path(f"/proc/{self.processes[0].pid}/task").iterdir()
+        core = next(thread for thread in threads if (thread / "comm").read_text() == "core-0\n")
+        return min(os.sched_getaffinity(int(core.name)))
+
     def start(self, binary, directory, nodes, settings=()):
-        self.binary, self.directory = binary, directory
         free = free_ports(2 * nodes)
         peers, kafkas = free[:nodes], free[nodes:]
         form = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(peers, 1))
@@ -169,11 +177,21 @@ class Bare(Brokers):
             self.processes.append(subprocess.Popen([binary, str(port), f"{directory}/file"], stdout=output, stderr=output))
         wait_for(self.processes[0], port, output.name)
 
+    @contextlib.contextmanager
+    def pinned(self) -> Iterator[int]:
+        """Holds it on one CPU, as a core is held, and gives that: the one of a node's first core by default."""
+        pid, allowed = self.processes[0].pid, os.sched_getaffinity(0)
+        os.sched_setaffinity(pid, {min(allowed)})
+        try:
+            yield min(allowed)
+        finally:
+            os.sched_setaffinity(pid, allowed)
+
 
 def compiled(name: str, *libraries: str) -> str:
     """The path of a program in C of this folder, once it is built."""
     program = f"{TARGET}/peers/{name}"
-    if subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", program, f"{HERE}/{name}.c", *libraries]).returncode:
+    if subprocess.call(["cc", "-O2", "-o", program, f"{HERE}/{name}.c", *libraries]):
         raise SystemExit("this needs a C compiler and librdkafka's headers: apt-get install gcc librdkafka-dev")
     return program
 
@@ -211,7 +229,8 @@ def wait_for(process, port, output):
     until = time.monotonic() + PATIENCE_SECONDS
     while socket.socket().connect_ex(("127.0.0.1", port)):
         if process.poll() is not None or time.monotonic() > until:
-            raise SystemExit(f"a broker did not start: {open(output).read()[-2000:]}")
+            with open(output) as said:
+                raise SystemExit(f"a broker did not start: {said.read()[-2000:]}")
         time.sleep(0.1)
 
 

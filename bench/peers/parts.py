@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import os
 import subprocess
 import time
 from argparse import Namespace
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
-from brokers import Bare, Brokers, Flumen, Kafka
+from brokers import TARGET, Bare, Brokers, Flumen, Kafka
 from disk import Limit
 from table import Figure
 
@@ -59,10 +60,11 @@ class Load:
             self("delete", name)
 
 
-def bare_floor(flumen: Flumen, limit: Limit | None) -> dict[str, float]:
-    """A blocking server that does nothing but one durable write for a request, on the disk of that node."""
-    command = [flumen.binary, "bench", "floor", "--only", "floor", "--dir", flumen.directory, "--json-only"]
-    command += ["--rounds", "1", "--seconds", str(FLOOR_SECONDS)]
+def bare_floor(flumen: str, cpu: int, limit: Limit | None) -> dict[str, float]:
+    """A blocking server on that CPU which does nothing but one durable write for a request, on the brokers' disk."""
+    cpus = [cpu, *sorted(os.sched_getaffinity(0) - {cpu})]
+    command = [flumen, "bench", "floor", "--only", "floor", "--dir", f"{TARGET}/peers", "--json-only"]
+    command += ["--rounds", "1", "--seconds", str(FLOOR_SECONDS), "--cpus", ",".join(map(str, cpus))]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         if limit:
             limit.hold(process.pid)
@@ -73,17 +75,25 @@ def bare_floor(flumen: Flumen, limit: Limit | None) -> dict[str, float]:
 
 
 def single(load: Load, options: Namespace) -> Figures:
-    """One record in flight, linger 0. The floor follows Flumen's turn at once: a disk's latency drifts."""
+    """One record in flight, linger 0. The floor follows the turn at once, since a disk's latency drifts; and on the same
+    CPU, since a disk may answer one CPU sooner than the others."""
     with load.topic(1) as topic:
         found = load("single", topic, RECORD_BYTES, options.seconds)
-        floor = bare_floor(load.broker, load.limit) if isinstance(load.broker, Flumen) and load.nodes == 1 else None
-    yield Figure("one in flight: p50, µs", 1.0), found["p50_us"]
-    yield Figure("one in flight: p99, µs", 1.0), found["p99_us"]
-    yield Figure("one in flight: p99.9, µs"), found["p999_us"]
-    if floor:
-        yield Figure("bare floor of a durable ack, no broker: p50, µs"), floor["p50_us"]
-        yield Figure("bare floor of a durable ack, no broker: p99, µs"), floor["p99_us"]
-        yield Figure("one in flight ÷ bare floor, p50", itself=1.4), found["p50_us"] / floor["p50_us"]
+        yield Figure("one in flight: p50, µs", 1.0), found["p50_us"]
+        yield Figure("one in flight: p99, µs", 1.0), found["p99_us"]
+        yield Figure("one in flight: p99.9, µs"), found["p999_us"]
+        if isinstance(load.broker, Bare):
+            with load.broker.pinned() as cpu:
+                found = load("single", topic, RECORD_BYTES, options.seconds)
+        elif isinstance(load.broker, Flumen) and load.nodes == 1:
+            cpu = load.broker.first_cpu()
+        else:
+            return
+        floor = bare_floor(options.flumen, cpu, load.limit)
+    yield Figure("one in flight, pinned to a CPU: p50, µs"), found["p50_us"]
+    yield Figure("bare floor of a durable ack, no broker: p50, µs"), floor["p50_us"]
+    yield Figure("bare floor of a durable ack, no broker: p99, µs"), floor["p99_us"]
+    yield Figure("one in flight, pinned ÷ bare floor, p50", itself=1.4), found["p50_us"] / floor["p50_us"]
 
 
 def bulk(load: Load, options: Namespace, partitions: int, record_bytes: int) -> Figures:

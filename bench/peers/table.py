@@ -16,15 +16,17 @@ class Figure(NamedTuple):
     itself: float | None = None
     more_is_better: bool = False
 
-    def judged(self, value, wanted):
+    def verdict(self, value: float, wanted: float | None) -> str:
         if wanted is None:
-            return short(value)
+            return ""
         missed = value < wanted if self.more_is_better else value > wanted
-        return f"{short(value)}, wanted {wanted:g}{': **missed**' if missed else ''}"
+        return f", wanted {wanted:g}{': **missed**' if missed else ''}"
 
 
 # The rounds of each broker for each figure. A broker that takes no part in it is missing; one that failed has no rounds.
 Results = dict[Figure, dict[str, dict[int, float]]]
+# By its heading, the column that each ratio divides, and the one that it divides by.
+Ratios = dict[str, tuple[str, str]]
 
 
 def short(value):
@@ -44,22 +46,22 @@ def spread(rounds):
 def ratio(figure, wanted, ours, theirs):
     """The median of the ratios within each round."""
     ratios = [ours[round] / theirs[round] for round in ours.keys() & theirs.keys() if theirs[round]]
-    return figure.judged(median(ratios), wanted) if ratios else "–"
+    return short(median(ratios)) + figure.verdict(median(ratios), wanted) if ratios else "–"
 
 
-def rows(results: Results, columns: list[str], against: dict[str, str]) -> Iterator[list[str]]:
-    """`against` has the heading of each ratio by the column that Flumen is divided by."""
-    yield ["", *columns, *against.values()]
-    yield ["---"] * (1 + len(columns) + len(against))
+def rows(results: Results, columns: list[str], ratios: Ratios) -> Iterator[list[str]]:
+    yield ["", *columns, *ratios]
+    yield ["---"] * (1 + len(columns) + len(ratios))
     for figure, brokers in results.items():
         cells = {name: spread(brokers[name]) if name in brokers else "–" for name in columns}
-        flumen = brokers.get(FLUMEN, {})
-        if flumen and figure.itself is not None:
-            cells[FLUMEN] = figure.judged(median(flumen.values()), figure.itself)
+        # Bare is held to the same goals: what it misses, no broker can reach on this machine.
+        for name in (FLUMEN, BARE):
+            if brokers.get(name):
+                cells[name] += figure.verdict(median(brokers[name].values()), figure.itself)
         wanted = {CACHED: figure.cached, FLUSHED: figure.flushed}
-        ratios = [ratio(figure, wanted.get(name), flumen, brokers.get(name, {})) for name in against]
-        yield [figure.name, *cells.values(), *ratios]
+        found = [ratio(figure, wanted.get(by), brokers.get(of, {}), brokers.get(by, {})) for of, by in ratios.values()]
+        yield [figure.name, *cells.values(), *found]
 
 
-def text(results: Results, columns: list[str], against: dict[str, str]) -> str:
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in rows(results, columns, against))
+def text(results: Results, columns: list[str], ratios: Ratios) -> str:
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in rows(results, columns, ratios))
