@@ -133,3 +133,19 @@ fn a_member_that_displaces_a_subscriptions_reader_is_warned_and_the_reader_is_to
     assert!(said.contains("the group has members, and only they commit"), "{said}");
     assert!(terminate(&mut member).contains("is being read with --subscription"));
 }
+
+#[test]
+fn a_reading_to_the_end_ends_when_the_rest_of_a_queue_is_deleted_before_it_gets_there() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "jobs", "--set", "queue=true"]);
+    // More than fits into a pipe and what a reader is sent ahead.
+    node.produce(&["jobs"], &format!("{}\n", "x".repeat(100_000)).repeat(400));
+    let mut reading = spawn(&node, &["consume", "jobs", "-o", "start", "-e"]);
+    let mut output = reading.0.stdout.take().unwrap();
+    output.read_exact(&mut [0]).unwrap();
+    node.ok(&["topic", "trim", "jobs", "--partition", "0", "--before", "400"]);
+    let printed = collect(output);
+    until("the reading ends", || reading.0.try_wait().unwrap().is_some());
+    assert!(reading.0.wait().unwrap().success());
+    assert!(printed.join().unwrap().lines().count() < 400, "some were gone");
+}

@@ -225,11 +225,16 @@ impl Reading<'_> {
     }
 
     /// Nothing came for a while. Who follows a log waits for ever; who reads to its end wants to know when there is
-    /// no node to read from.
-    fn bear_silence(&self, since: &mut Option<Instant>) -> Result<()> {
+    /// no node to read from, or no record left: a queue's workers may have done the rest meanwhile.
+    fn bear_silence(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
         if self.args.to_end && began.elapsed() >= SILENCE_MAX {
-            Ask::connect(self.servers)?;
+            let mut ask = Ask::connect(self.servers)?;
+            for topic in &self.topics {
+                // What does not answer now is asked again after the next silence.
+                let states = ask.describe(&topic.partitions).unwrap_or_default();
+                self.ends.retain(|group, end| states.get(group).is_none_or(|state| state.log_start < *end));
+            }
             *since = None;
         }
         Ok(())
