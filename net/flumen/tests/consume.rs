@@ -144,8 +144,9 @@ fn a_reading_to_the_end_ends_when_the_rest_of_a_queue_is_deleted_before_it_gets_
     let mut output = reading.0.stdout.take().unwrap();
     output.read_exact(&mut [0]).unwrap();
     node.ok(&["topic", "trim", "jobs", "--partition", "0", "--before", "400"]);
-    let printed = collect(output);
+    let (printed, said) = (collect(output), collect(reading.0.stderr.take().unwrap()));
     until("the reading ends", || reading.0.try_wait().unwrap().is_some());
     assert!(reading.0.wait().unwrap().success());
-    assert!(printed.join().unwrap().lines().count() < 400, "some were gone");
+    let (count, said) = (printed.join().unwrap().lines().count(), said.join().unwrap());
+    assert!(said.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {said}");
 }

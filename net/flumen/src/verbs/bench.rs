@@ -41,7 +41,7 @@ fn world(common: &Common) -> World {
     World { hosts: machine::floors(), nodes, members }
 }
 
-/// One shard on the CPU that the harness chose; everything else as a node has it by default.
+/// One shard on the CPU that the harness chose; what the start does not say is as a node has it by default.
 fn start_command(program: &Path, journal_mib: u32, start: &Start, address: SocketAddr) -> Command {
     let mut command = Command::new(program);
     command.args(["start", "--shards", "1", "--log-level", "warn", "--kafka", "off"]);

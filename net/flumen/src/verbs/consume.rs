@@ -233,7 +233,14 @@ impl Reading<'_> {
             for topic in &self.topics {
                 // What does not answer now is asked again after the next silence.
                 let states = ask.describe(&topic.partitions).unwrap_or_default();
-                self.ends.retain(|group, end| states.get(group).is_none_or(|state| state.log_start < *end));
+                for (number, PartitionMetadata { group, .. }) in wanted(topic, self.args) {
+                    let is_gone =
+                        |end: &Offset| states.get(group).is_some_and(|state| state.log_start >= *end);
+                    let Some(end) = self.ends.get(group).copied().filter(is_gone) else { continue };
+                    self.ends.remove(group);
+                    let next = self.next.get(group).copied().unwrap_or(end);
+                    tell_gap(&topic.name, PartitionNumber(number), next..end);
+                }
             }
             *since = None;
         }
