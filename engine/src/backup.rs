@@ -8,7 +8,7 @@ use flumen_io::Host;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_log::recovery::{self, Replay};
 use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec};
-use flumen_model::limits::{FILL_PIECE_BYTES, FILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{FILL_PIECE_BYTES, FILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Pieces, Result, ShardId, TopicId};
 use flumen_replication::{Conf, Entry, Index, Point, ReplicaId, Term};
 use std::cell::RefCell;

@@ -14,7 +14,7 @@ mod tests;
 
 use crate::metadata::{MetadataView, Node, NodeState, Places};
 use even::Level;
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{GroupId, NodeId};
 use layout::Layout;
 use std::collections::{BTreeMap, BTreeSet};

@@ -17,8 +17,8 @@ use flumen_io::Host;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::Pieces;
 use flumen_log::superblock::Feature;
-use flumen_model::limits::Limits;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, ProducerId, Result, ShardId, TopicId, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -283,6 +283,9 @@ impl<H: Host> Shard<H> {
         }
         if command.settings().is_some_and(TopicSettings::is_of_queues) {
             self.take_on_everywhere(Feature::Queues).await?;
+        }
+        if command.settings().is_some_and(TopicSettings::names_compression_validation) {
+            self.take_on_everywhere(Feature::CompressionValidation).await?;
         }
         let outcome = self.command(command).await?;
         let control = self.control_or_refuse()?;

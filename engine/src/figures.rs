@@ -1,7 +1,7 @@
 //! What the connections of one shard brought and cost, in counters that live on its core. Read by metrics; decides
 //! nothing, knows no clock and takes memory for a bounded number of names.
 
-use flumen_model::limits::CLOSED_NAMES_MAX;
+use flumen_model::node::limits::CLOSED_NAMES_MAX;
 use flumen_model::{Code, Error, Offset};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -20,8 +20,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::Host;
 use flumen_log::{Damaged, GroupLog};
 use flumen_model::batch::{self, BatchView};
-use flumen_model::limits::Limits;
-use flumen_model::topic::{Durability, Timestamps, TopicSettings};
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
 use flumen_model::{
     Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
 };

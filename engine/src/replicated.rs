@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_log::GroupLog;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, NodeId, Offset, Result, ShardId};
 use flumen_replication::{Driver, Entry, Index, Message, ReplicaId, Term};
 use std::cell::{Cell, RefCell};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flumen_io::Host;
 use flumen_io::local::Notify;
 use flumen_log::{GroupLog, Pieces};
-use flumen_model::limits::{Limits, STATE_COMMAND_BYTES_MAX};
+use flumen_model::node::limits::{Limits, STATE_COMMAND_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use std::cell::{Cell, RefCell};

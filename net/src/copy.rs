@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use bytes::Bytes;
 use flumen_cores::{Describe, GroupImage, MissingRecords, only};
 use flumen_io::Host;
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_wire::{CopyReply, CopyRequest};
 

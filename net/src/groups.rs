@@ -9,8 +9,8 @@ use flumen_engine::groups::{
 use flumen_engine::positions;
 use flumen_io::local::timeout;
 use flumen_io::{Host, Stream};
-use flumen_model::limits::CONSUMER_SESSION_MS;
-use flumen_model::topic::check_name;
+use flumen_model::node::limits::CONSUMER_SESSION_MS;
+use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::*;
 use std::rc::Rc;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_cores::{CountQueues, LeaveQueue, QueueStanding, SettleLent, TakenRecords};
 use flumen_engine::shares::{Holder, Member, Verdict as Meant};
 use flumen_io::Host;
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, Result};
 use flumen_wire::{
     DescribeQueuesReply, DescribeQueuesRequest, LentRecords, QueueDescription, SettleRequest, TakeRequest,

@@ -161,7 +161,7 @@ pub(crate) fn unexpected(kind: FrameKind) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flumen_model::limits::FRAME_BYTES_MAX;
+    use flumen_model::node::limits::FRAME_BYTES_MAX;
 
     #[test]
     fn a_length_that_a_stranger_names_reserves_only_a_few_times_what_came() {

@@ -296,7 +296,7 @@ fn main() -> ExitCode {
             println!("[after {:6.1} s of work] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
         };
         let ran = flumen_sim::cluster::scale::run(
-            nodes.clamp(4, flumen_model::limits::NODES_MAX),
+            nodes.clamp(4, flumen_model::node::limits::NODES_MAX),
             partitions,
             tell,
         );

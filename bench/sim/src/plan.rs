@@ -3,7 +3,7 @@
 
 use crate::chance::Chance;
 use crate::scenario::{Fault, Scenario};
-use flumen_model::limits::{JOURNAL_BYTES_MIN, Limits};
+use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -17,7 +17,7 @@ use crate::sys;
 use flumen_model::NodeId;
 use flumen_model::cluster::Order;
 use flumen_model::error::{Code, Error, Result};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_wire::{MetadataRequest, ReplicasRequest};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! A buffer that starts at a whole block in memory, as direct I/O asks. It must never move after its offset was
 //! taken.
 
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 
 /// An aligned buffer of whole blocks.
 pub struct Aligned {

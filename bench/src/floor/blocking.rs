@@ -10,7 +10,7 @@ use crate::fault::failed;
 use crate::measure::{Part, Sample, ServerUse};
 use crate::sys;
 use flumen_model::error::Result;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt;

@@ -7,7 +7,7 @@ use super::stage::{Stage, on_cpu, warm_up};
 use crate::fault::failed;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
-use flumen_model::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;

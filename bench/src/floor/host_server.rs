@@ -6,7 +6,7 @@ use super::scratch::Ring;
 use super::{ANSWER_BYTES, REQUEST_BYTES};
 use bytes::{Buf as _, Bytes, BytesMut};
 use flumen_io::{Access, Buf, Durability, File, Host, Listener, Read, Stream};
-use flumen_model::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;

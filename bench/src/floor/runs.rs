@@ -8,7 +8,7 @@ use crate::fault::failed;
 use crate::measure::{Part, Sample};
 use crate::sys;
 use flumen_model::error::Result;
-use flumen_model::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -7,7 +7,7 @@ use crate::subject::Until;
 use bytes::{Bytes, BytesMut};
 use flumen_model::TopicId;
 use flumen_model::batch::{self, BatchView};
-use flumen_model::limits::FRAME_BYTES_MAX;
+use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_wire::{
     AnyRequest, CreateTopicReply, DescribeReply, FRAME_HEADER_BYTES, GroupDescription, GroupState,
     HelloReply, HelloRequest, MetadataReply, Next, Opening, ProduceReply, ProduceRequest, PushHead, Request,

@@ -12,7 +12,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::error::{Code, Error, Result};
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{GroupId, ShardId, UnixMillis};
 use flumen_wire::{Acks, CreditRequest, SubscribeRequest};
 use std::collections::VecDeque;

@@ -12,7 +12,7 @@ use crate::plan::{Ground, Plan};
 use crate::subject::Load;
 use crate::subject::parts::{Press, Scene};
 use flumen_model::error::{Code, Error, Result};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ impl Durability {
 }
 
 /// How a file is opened. Every file is direct: positions, lengths and buffers are whole blocks
-/// ([`flumen_model::limits::BLOCK_BYTES`]), except that a read may end at the end of the file.
+/// ([`flumen_model::node::limits::BLOCK_BYTES`]), except that a read may end at the end of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     /// Writes are allowed.

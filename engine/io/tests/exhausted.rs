@@ -9,7 +9,7 @@ use flumen_io::local::timeout;
 use flumen_io::plain_host::PlainMachine;
 use flumen_io::ring_host::RingMachine;
 use flumen_io::{Access, Durability, File, Host, Listener, Machine, Stream};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::os::fd::AsRawFd;

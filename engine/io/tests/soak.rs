@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-const BLOCK: usize = flumen_model::limits::BLOCK_BYTES;
+const BLOCK: usize = flumen_model::node::limits::BLOCK_BYTES;
 const MEMLOCK_BYTES: u64 = 8 * 1024 * 1024;
 /// Nothing takes this long, however crowded the CPUs are.
 const STANDSTILL: Duration = Duration::from_secs(60);

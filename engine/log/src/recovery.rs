@@ -18,7 +18,7 @@ use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
 use checkpoints::Survey;
 use flumen_io::Host;
-use flumen_model::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{GroupId, Offset, Result};
 use flumen_replication::{Entry, Restored};
 use replayer::Replayer;

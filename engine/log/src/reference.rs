@@ -5,7 +5,7 @@ use crate::codec::Reader;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
 use flumen_model::copy;
-use flumen_model::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES};
+use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES};
 use std::ops::Range;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;

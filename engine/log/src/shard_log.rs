@@ -23,7 +23,7 @@ use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_io::local::Notify;
-use flumen_model::limits::{CHUNK_BYTES, Limits};
+use flumen_model::node::limits::{CHUNK_BYTES, Limits};
 use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
 use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
 use std::cell::{Cell, RefCell};

@@ -5,11 +5,11 @@
 mod features;
 mod member;
 
-pub use features::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+pub use features::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 pub use member::{FIRST_MEMBERS_MAX, Member};
 
 use flumen_io::{Access, Buf, Durability, File, Host};
-use flumen_model::limits::{BLOCK_BYTES, NAME_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, NAME_BYTES_MAX};
 use flumen_model::{Code, Error, Result};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;

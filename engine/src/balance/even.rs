@@ -4,7 +4,7 @@
 use super::each;
 use super::layout::{Count, Layout};
 use crate::metadata::{Place, Places};
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{NodeId, ShardId};
 use std::collections::{BTreeSet, VecDeque};
 

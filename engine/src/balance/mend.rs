@@ -4,7 +4,7 @@
 use super::layout::{Layout, Part};
 use super::{Objection, each, objection};
 use crate::metadata::{Move, Node, Place, Places};
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 
 impl Layout<'_> {
     pub(super) async fn mend(&mut self, pause: &impl AsyncFn()) {

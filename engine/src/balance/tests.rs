@@ -3,7 +3,7 @@
 use super::*;
 use crate::metadata::*;
 use flumen_model::UnixMillis;
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use proptest::prelude::*;
 use uuid::Uuid;
 

@@ -5,7 +5,7 @@ use crate::positions;
 use crate::replicated::is_alone;
 use crate::shard::Shard;
 use flumen_io::Host;
-use flumen_model::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
+use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use crate::positions::{
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{Host, Mono};
-use flumen_model::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
+use flumen_model::node::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};

@@ -10,7 +10,7 @@ use crate::positions::{Command, Generation, Positions, SetGeneration, Subscripti
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{Host, Mono};
-use flumen_model::limits::CONSUMER_HEARTBEAT_MS;
+use flumen_model::node::limits::CONSUMER_HEARTBEAT_MS;
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

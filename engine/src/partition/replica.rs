@@ -7,7 +7,7 @@ use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_log::GroupLog;
-use flumen_model::limits::{Limits, MOVING_REPLICAS_MAX};
+use flumen_model::node::limits::{Limits, MOVING_REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use smallvec::SmallVec;

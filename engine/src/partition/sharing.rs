@@ -11,7 +11,7 @@ use crate::replicated::Role;
 use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
 use flumen_io::Host;
-use flumen_model::limits::SHARE_GROUPS_PER_PARTITION_MAX;
+use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Entry, EntryKind};
 use std::cell::RefCell;

@@ -1,7 +1,7 @@
 //! Which times of producers a topic takes.
 
 use flumen_model::batch::Times;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result, UnixMillis};
 
 /// Refuses producers' times that lie too far from the node's clock, as far as the topic allows (KIP-937): microseconds in

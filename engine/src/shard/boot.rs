@@ -22,7 +22,7 @@ use flumen_log::recovery::{self, RecoveredGroup, Replay, Traces};
 use flumen_log::segment::SegmentDamage;
 use flumen_log::{GroupLog, GroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Result, TopicId};
 use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ pub(crate) struct Machines {
 
 impl Machines {
     /// Empty machines.
-    pub(crate) fn new(limits: &flumen_model::limits::Limits) -> Machines {
+    pub(crate) fn new(limits: &flumen_model::node::limits::Limits) -> Machines {
         Machines {
             metadata: Metadata::new(),
             positions: Positions::new(),

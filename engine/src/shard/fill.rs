@@ -11,7 +11,7 @@ use flumen_io::{Host, Mono};
 use flumen_log::segment::ReadBudget;
 use flumen_log::{Filling, GroupLog};
 use flumen_model::batch::Batches;
-use flumen_model::limits::FILL_PIECE_BYTES;
+use flumen_model::node::limits::FILL_PIECE_BYTES;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use std::ops::Bound;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_log::GroupLog;
 use flumen_log::recovery::Lost;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
 use flumen_replication::{Conf, Config, Driver, Index, Point, ReplicaId, Restored, Term};
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_log::{GroupLog, GroupState, Image, LogEvents};
-use flumen_model::limits::WRITE_GROUP_BYTES_MAX;
+use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use flumen_replication::{Candidacy, Message, Ready};
 use std::cell::{Cell, RefCell};

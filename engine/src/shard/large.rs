@@ -5,7 +5,9 @@ use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::partition::Partition;
 use flumen_io::Host;
 use flumen_log::superblock::Feature;
-use flumen_model::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, JOURNAL_FILES, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::node::limits::{
+    BATCH_BYTES_HARD_MAX, BLOCK_BYTES, JOURNAL_FILES, ORDINARY_BATCH_BYTES_MAX,
+};
 use flumen_model::{Code, Error, GroupId, Result};
 
 impl<H: Host> Shard<H> {

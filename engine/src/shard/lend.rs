@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_model::batch::Batches;
-use flumen_model::limits::SHARE_WINDOW_RECORDS;
+use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
 use flumen_model::{Code, Error, Offset, Result};
 use std::ops::Range;
 use std::rc::Rc;

@@ -4,7 +4,7 @@
 use super::Shard;
 use flumen_io::Host;
 use flumen_model::batch::BatchView;
-use flumen_model::limits::UNPACKED_BYTES_MAX;
+use flumen_model::node::limits::UNPACKED_BYTES_MAX;
 use flumen_model::records::{TimeWalk, Timed};
 use flumen_model::{Offset, UnixMillis};
 

@@ -5,7 +5,7 @@ use super::Shard;
 use crate::replicated::is_alone;
 use flumen_io::Host;
 use flumen_log::segment::ReadBudget;
-use flumen_model::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
+use flumen_model::node::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
 use flumen_model::{GroupId, Offset};
 use std::rc::Rc;
 use std::time::Duration;

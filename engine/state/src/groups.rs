@@ -4,7 +4,7 @@
 //! tell one another through the node.
 //!
 //! Positions are forgotten as in Kafka: when nobody has used the group for long, or its members have left a topic for as
-//! long ([`flumen_model::limits::Limits::group_retention_ms`]). Where this is not Kafka: none goes soon after the node's
+//! long ([`flumen_model::node::limits::Limits::group_retention_ms`]). Where this is not Kafka: none goes soon after the node's
 //! start, and of a group without members all positions go together, so one partition without records costs nobody his
 //! place. A group id has at most 249 bytes. What a group's members say and are assigned is bounded, and so are the members
 //! themselves ([`Settings`]).

@@ -14,7 +14,7 @@ mod tests;
 
 pub use sequence::{BatchSequence, KeptBatch};
 
-use flumen_model::limits::PRODUCER_BATCHES_KEPT;
+use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use memory::Memory;
 use slab::Slab;

@@ -9,7 +9,7 @@ use flumen_engine::{Acks, Shard, ShardConfig};
 use flumen_io::Host;
 use flumen_io::mem::{MemHost, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, NodeId, Offset, UnixMillis};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use flumen_engine::groups::*;
 use flumen_engine::positions::Entry;
 use flumen_io::Host;
 use flumen_io::mem::{MemHost, MemMachine};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -6,7 +6,7 @@ use flumen_engine::{Acks, Shard, ShardConfig};
 use flumen_io::Host;
 use flumen_io::mem::MemMachine;
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{NodeId, Offset, UnixMillis};
 use std::time::Duration;
 

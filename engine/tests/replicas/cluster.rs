@@ -10,7 +10,7 @@ use flumen_engine::metadata::{Command, CreateTopic, Init, Member, Outcome, Repli
 use flumen_io::mem::{MemCluster, MemHost};
 use flumen_io::{Host, Mono};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, GroupId, Offset, ProducerId, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -11,7 +11,7 @@ use flumen_engine::groups::{Ask, Question};
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_io::Host;
 use flumen_io::local::{Either, timeout};
-use flumen_model::limits::PEER_LEADER_MS_MAX;
+use flumen_model::node::limits::PEER_LEADER_MS_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
 use slab::Slab;
 use std::cell::RefCell;

@@ -8,7 +8,7 @@ use crate::request::{AnyAnswer, AnyRequest};
 use bytes::{Buf, Bytes};
 use flumen_engine::groups::{Answer, Ask};
 use flumen_io::Mono;
-use flumen_model::limits::PEER_PARCEL_BYTES_MAX;
+use flumen_model::node::limits::PEER_PARCEL_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use travels::Travels;
 

@@ -14,7 +14,7 @@ use flumen_engine::producers::ProducerState;
 use flumen_engine::{Acks, Appended, Records, groups};
 use flumen_io::{Host, Mono};
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
-use flumen_model::topic::Change;
+use flumen_model::node::topic::Change;
 use flumen_model::{GroupId, Offset, ProducerId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::future::Future;

@@ -14,11 +14,11 @@ pub(crate) use file::bare;
 pub(crate) use keys::plain;
 pub(crate) use show::{differences, effective_json, effective_text, sample};
 
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, JOURNAL_BYTES_MAX, JOURNAL_BYTES_MIN, Limits,
     SEGMENT_BYTES_MIN, TOPIC_PARTITIONS_MAX,
 };
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, Result};
 use flumen_node::{Advertised, KafkaListener};
 use flumen_tuning::DurableWrite;

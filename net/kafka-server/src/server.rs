@@ -9,7 +9,7 @@ use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{Host, Stream};
 use flumen_model::Code;
-use flumen_model::limits::KAFKA_SESSION_BYTES_MAX;
+use flumen_model::node::limits::KAFKA_SESSION_BYTES_MAX;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use flumen_engine::shares::{Holder, Member, Verdict};
 use flumen_io::Mono;
 use flumen_kafka::codes;
 use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
-use flumen_model::limits::NAME_BYTES_MAX;
+use flumen_model::node::limits::NAME_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -3,7 +3,7 @@
 
 use crate::shape::Field;
 use crate::shapes;
-use flumen_model::limits::{KAFKA_COLD_BYTES_MAX, KAFKA_FRAME_BYTES_MAX};
+use flumen_model::node::limits::{KAFKA_COLD_BYTES_MAX, KAFKA_FRAME_BYTES_MAX};
 use std::ops::RangeInclusive;
 
 /// A row of [`APIS`].

@@ -1,7 +1,7 @@
 //! Reads single values from a stranger's bytes: big-endian numbers, varints, and lengths that are never believed
 //! before the bytes are there. Allocates nothing.
 
-use flumen_model::limits::{KAFKA_DECODED_BYTES_MIN, KAFKA_DECODED_FACTOR};
+use flumen_model::node::limits::{KAFKA_DECODED_BYTES_MIN, KAFKA_DECODED_FACTOR};
 use flumen_model::{Code, Error, Result};
 use uuid::Uuid;
 

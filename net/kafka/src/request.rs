@@ -5,7 +5,7 @@ use crate::api::{Api, ApiRow};
 use crate::reader::{Reader, malformed};
 use crate::shape;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::limits::KAFKA_COLD_BYTES_MAX;
+use flumen_model::node::limits::KAFKA_COLD_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use kafka_protocol::protocol::{Decodable, Encodable};
 

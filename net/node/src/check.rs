@@ -10,7 +10,7 @@ use flumen_log::journal::ScanReport;
 use flumen_log::segment::{ReadBudget, SegmentDamage, Visitor};
 use flumen_log::superblock::Superblock;
 use flumen_log::{Damaged, GroupLog};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, NodeId, Offset, PartitionNumber, Result, ShardId, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use flumen_io::{Host, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal;
 use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
-use flumen_model::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
+use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -34,8 +34,8 @@ pub use report::{CoreReport, GroupReport, PartitionEnd, ShardReport};
 
 use crossbeam_queue::ArrayQueue;
 use flumen_model::Error;
-use flumen_model::limits::Limits;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -5,8 +5,8 @@ use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
 use flumen_io::{Host, Machine};
 use flumen_log::superblock::Superblock;
-use flumen_model::limits::Limits;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, Result, ShardId};
 use std::path::{Path, PathBuf};
 

@@ -8,7 +8,7 @@ use flumen_engine::{Shard, ShardStanding};
 use flumen_io::Host;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
-use flumen_model::limits::GROUPS_SHOWN_MAX;
+use flumen_model::node::limits::GROUPS_SHOWN_MAX;
 use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};

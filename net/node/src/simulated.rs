@@ -11,7 +11,7 @@ use flumen_io::mem::{MemHost, MemMachine};
 use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, PartitionNumber, Result, ShardId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use flumen_kafka::messages::produce_response::PartitionProduceResponse;
 use flumen_kafka::messages::*;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::{BatchBuilder, BatchView, Compression, correct_max_timestamp};
-use flumen_model::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::{Code, Offset, UnixMillis};
 use flumen_node::NodeConfig;
 use flumen_wire as wire;

@@ -7,7 +7,7 @@ use common::*;
 use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemWorld;
-use flumen_model::limits::{JOURNAL_FILES, Limits};
+use flumen_model::node::limits::{JOURNAL_FILES, Limits};
 use flumen_node::NodeConfig;
 use std::time::Duration;
 

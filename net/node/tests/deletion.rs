@@ -10,7 +10,7 @@ use common::raw::request;
 use common::*;
 use flumen_io::Host;
 use flumen_io::mem::{Chance, DiskFaults, Faults, MemMachine, MemWorld};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, Offset};
 use flumen_node::simulated::check;
 use flumen_wire::*;

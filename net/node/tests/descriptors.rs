@@ -8,7 +8,7 @@ use common::raw::{Raw, opening};
 use common::*;
 use flumen_io::Host;
 use flumen_io::mem::MemWorld;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, GroupId, Offset};
 use flumen_node::NodeConfig;
 use flumen_wire::{CommitPositionsRequest, CreateTopicRequest, Position, TrimRequest};

@@ -6,7 +6,7 @@ mod common;
 use common::*;
 use flumen_io::Host;
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Offset, PartitionNumber};
 use flumen_node::check::Report;
 use flumen_node::simulated::{accept_loss, check, mains};

@@ -7,7 +7,7 @@ mod common;
 use common::*;
 use flumen_io::Host;
 use flumen_io::mem::{DiskOp, MemMachine, MemWorld};
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES, Limits};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES, Limits};
 use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result};
 use flumen_node::check::Report;
 use flumen_node::simulated::{accept_loss, check};

@@ -13,7 +13,7 @@ use flumen_kafka::Api;
 use flumen_kafka::messages::*;
 use flumen_log::superblock::{Feature, Superblock};
 use flumen_model::Code;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_node::{KafkaConfig, NodeConfig};
 use flumen_wire::{AlterTopicRequest, CreateTopicRequest};
 use std::future::Future;

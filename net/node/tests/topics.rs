@@ -10,7 +10,7 @@ use common::*;
 use flumen_io::Host;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, GroupId, Offset, UnixMillis};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, Main, NodeConfig};

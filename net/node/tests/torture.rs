@@ -15,7 +15,7 @@ use common::*;
 use flumen_io::Host;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::records::Records;
 use flumen_model::{Code, Error, GroupId, Offset, ProducerId, UnixMillis};
 use flumen_node::simulated::check;

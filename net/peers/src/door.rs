@@ -7,7 +7,7 @@ use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Listener, Stream};
-use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;

@@ -4,7 +4,7 @@
 use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::batch::BatchView;
-use flumen_model::limits::PEER_FRAME_BYTES_MAX;
+use flumen_model::node::limits::PEER_FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, Result};
 use flumen_replication::Message;
 use zerocopy::little_endian::{U16, U32};

@@ -15,7 +15,7 @@ use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Read, Stream};
-use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::io::ErrorKind;
 use std::net::SocketAddr;

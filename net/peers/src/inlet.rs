@@ -9,7 +9,9 @@ use bytes::Bytes;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_io::{Host, Stream};
 use flumen_model::Code;
-use flumen_model::limits::{PEER_QUEUE_BYTES_MAX, PEER_REQUEST_BYTES, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX};
+use flumen_model::node::limits::{
+    PEER_QUEUE_BYTES_MAX, PEER_REQUEST_BYTES, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX,
+};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

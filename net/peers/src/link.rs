@@ -9,7 +9,7 @@ use crate::outgoing::Outgoing;
 use bytes::Bytes;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_io::{Host, Mono, Stream};
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     PEER_IDLE_MS_MAX, PEER_PAUSE_MS_MAX, PEER_PAUSE_MS_MIN, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX,
 };
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};

@@ -5,7 +5,7 @@
 use crate::frame::{self, Frame};
 use bytes::Bytes;
 use flumen_model::GroupId;
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     PEER_FRAME_BYTES, PEER_FRAME_MESSAGES_MAX, PEER_MESSAGE_BYTES_MAX, PEER_QUEUE_BYTES_MAX,
     PEER_QUEUE_MESSAGES_MAX,
 };

@@ -1,6 +1,6 @@
 //! The secret that all nodes of a cluster share, and the proof of knowing it. It never leaves this file, not even into a log.
 
-use flumen_model::limits::PEER_SECRET_BYTES_MIN;
+use flumen_model::node::limits::PEER_SECRET_BYTES_MIN;
 use flumen_model::{Code, Error, Result};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;

@@ -3,7 +3,7 @@
 use super::Space;
 use crate::device::Mount;
 use crate::item::{Item, Verdict};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 
 /// Filesystems that were measured and whose direct, durable writes into written blocks are single operations.
 const PROVEN: [&str; 2] = ["ext4", "xfs"];

@@ -1,7 +1,7 @@
 //! A buffer that direct I/O accepts: it begins at a block's boundary. Made by allocating a block too much and
 //! handing out the aligned part, so that no unsafe code is needed.
 
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 
 /// Aligned bytes.
 pub(super) struct Buffer {

@@ -12,7 +12,7 @@ use flumen_log::journal::{self, Frame, FrameKind, Journal, JournalSpec, ScanRepo
 use flumen_log::segment::{BatchRef, OpenFiles, Segments, SegmentsSpec};
 use flumen_log::superblock::{FEATURES_KNOWN, FORMAT_VERSION, Member, Superblock};
 use flumen_model::batch::{BatchView, Compression, assign};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{GroupId, Lsn, NodeId, Offset, ShardId};
 use std::path::Path;
 use std::rc::Rc;

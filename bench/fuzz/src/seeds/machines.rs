@@ -14,7 +14,7 @@ use flumen_engine::positions::{
 use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::shares::{self, Fate, Reason, Settle, Shares};
 use flumen_log::{Damaged, GroupState};
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
 use uuid::Uuid;

@@ -4,7 +4,7 @@ use flumen_io::mem::{MemHost, MemMachine, MemWorld};
 use flumen_io::{Access, Buf, Durability, File, Host, Machine};
 use flumen_log::journal;
 use flumen_log::superblock::{FEATURES_KNOWN, FORMAT_VERSION, Superblock};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::sync::mpsc;
 

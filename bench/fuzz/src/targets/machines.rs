@@ -7,7 +7,7 @@ use flumen_engine::positions::{self, Positions};
 use flumen_engine::producers::Producers;
 use flumen_engine::shares::{self, Command, Shares};
 use flumen_log::GroupState;
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{GroupId, NodeId, Offset, UnixMillis};
 use flumen_replication::Conf;
 use uuid::Uuid;

@@ -13,7 +13,7 @@ use flumen_log::segment::ReadBudget;
 use flumen_log::{GroupLog, recovery as log_recovery};
 use flumen_model::GroupId;
 use flumen_model::batch::Batches;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -7,8 +7,8 @@ use crate::oracle::Promise;
 use crate::run::DATA;
 use flumen_io::Host;
 use flumen_io::mem::{Aim, Chance, ClusterMachine, Faults, MemHost, MemProcess};
-use flumen_model::limits::Limits;
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
 use flumen_node::simulated::mains;
 use flumen_node::{

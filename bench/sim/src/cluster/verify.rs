@@ -13,7 +13,7 @@ use flumen_io::Host;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse};
 use flumen_model::TopicId;
-use flumen_model::limits::JOURNAL_FILES;
+use flumen_model::node::limits::JOURNAL_FILES;
 use flumen_node::{PartitionEnd, ShardReport};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use crate::scenario::Fault;
 use crate::sim::Shared;
 use flumen_io::mem::{Aim, Faults, MemHost, MemMachine, MemWorld, Outcome};
 use flumen_io::{Host, Machine};
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, KafkaConfig, KafkaListener, Listening, Main, NodeConfig, Observer};

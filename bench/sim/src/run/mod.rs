@@ -12,7 +12,7 @@ use crate::report::{Stats, Story, counted};
 use crate::scenario::Fault;
 use crate::sim::Shared;
 use flumen_io::mem::{Aim, MemMachine, MemWorld};
-use flumen_model::limits::JOURNAL_FILES;
+use flumen_model::node::limits::JOURNAL_FILES;
 use flumen_node::simulated::check;
 use life::{End, Kill, Life};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -2,7 +2,7 @@
 
 use super::{Stage, eventually, poll_once_and_drop};
 use crate::{Access, Buf, Durability, File, Host, Machine};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use crate::real::pool::Pool;
 use crate::seam::Buf;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 

@@ -9,7 +9,7 @@ use crate::real::cores::DsyncMethod;
 use crate::real::{blocking, filesystem};
 use crate::seam::{Access, Buf, Durability, File};
 use bytes::Bytes;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;
 use std::future::Future;
 use std::io;

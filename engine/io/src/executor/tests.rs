@@ -7,7 +7,7 @@ use crate::local::join2;
 use crate::plain_host::PlainMachine;
 use crate::ring_host::RingMachine;
 use crate::{Access, Buf, Durability, File, Host, Listener, Machine, Stream};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;

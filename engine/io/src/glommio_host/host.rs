@@ -12,7 +12,7 @@ use crate::local::Notify;
 use crate::real::cores::DsyncMethod;
 use crate::real::{blocking as calls, senses};
 use crate::seam::{Access, Buf, Core, Host, Lock, Mono, PathKind, Space};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::timer::Timer;
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

@@ -5,7 +5,7 @@
 
 use crate::real::socket::is_exhausted;
 use crate::seam::Core;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::io::DmaFile;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use super::disk::{Disk, InFlight};
 use super::fate::{Fault, is_among};
 use super::faults::{DiskFaults, FileChance};
 use super::names::{Inode, Node};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
 
 /// How many versions of a sector are kept for shaped crashes.

@@ -15,7 +15,7 @@ use super::trace::What;
 use super::wait::{OpWait, Sleep};
 use super::world::MemWorld;
 use crate::seam::{Access, Core, Host, Lock, Mono, PathKind, Space};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::{RefCell, RefMut};
 use std::future::{Future, poll_fn};
 use std::io;

@@ -5,7 +5,7 @@ use super::{Aim, DiskOp, MemHost, MemMachine, MemWorld, Outcome};
 use crate::local::join2;
 use crate::{Access, Buf, Durability, File, Host, Listener, Machine, PathKind, Read, Stream};
 use bytes::{Bytes, BytesMut};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::{Future, pending};
 use std::path::Path;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::{DiskOp, MemHost, MemMachine, MemWorld};
 use crate::local::join2;
 use crate::{Access, Buf, Durability, File, Host, Listener, Machine, Read, Receiver, Sender, Stream};
 use bytes::{Bytes, BytesMut};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use super::blocking::{self, is_unsupported};
 use crate::seam::Access;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions, read_to_string};
 use std::io;

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::executor::CoreBuf;
     use crate::seam::Buf;
-    use flumen_model::limits::BLOCK_BYTES;
+    use flumen_model::node::limits::BLOCK_BYTES;
     use std::rc::Rc;
 
     /// What the kernel does with an operation's memory until it answers.

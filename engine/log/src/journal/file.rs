@@ -1,7 +1,7 @@
 //! The header of a journal file: which use of the file this is, and what seeds its checksums. Two identical
 //! blocks; either suffices. Pure: bytes in, bytes out.
 
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, ShardId};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use flumen_model::copy::copy;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{GroupId, Lsn};
 
 use super::directory::{self, Owner};

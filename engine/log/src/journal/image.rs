@@ -2,7 +2,7 @@
 //! damage every byte. The same parser and the same conclusions as [`scan`](super::scan()).
 
 use bytes::Bytes;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, ShardId};
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 //! and safe on any bytes: nothing is believed before its checksum, and no length reaches past the file.
 
 use flumen_model::Lsn;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::ops::Range;
 
 use super::directory::{self, Owner};

@@ -3,7 +3,7 @@
 
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, Host, PathKind};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};

@@ -3,7 +3,7 @@
 use crate::shortage::{sync_dir, wait_out};
 use flumen_io::{Buf, Durability, File, Host};
 use flumen_model::Result;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;

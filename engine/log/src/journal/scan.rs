@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use flumen_io::{Access, File, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 
 use super::file::DATA_START;

@@ -2,7 +2,7 @@
 //! come in from the caller.
 
 use flumen_model::ShardId;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;

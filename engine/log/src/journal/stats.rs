@@ -1,6 +1,6 @@
 //! What a journal's writer has done, in counters. Read by metrics; decides nothing.
 
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::time::Duration;
 
 /// Buckets of the histogram of write sizes: bucket n counts writes of up to 4 KiB · 2ⁿ, the last all larger.

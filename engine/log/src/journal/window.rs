@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use flumen_io::{File, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;

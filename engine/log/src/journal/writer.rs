@@ -3,7 +3,7 @@
 //! of an append, no retry: after a failed write nothing is ever acked again.
 
 use flumen_io::{Access, Buf, Durability, File, Host, Mono};
-use flumen_model::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Error, Lsn, Result};
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};

@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::Machine;
 use flumen_io::mem::{MemHost, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
-use flumen_model::limits::{JOURNAL_BYTES_MIN, JOURNAL_FILES, Limits};
+use flumen_model::node::limits::{JOURNAL_BYTES_MIN, JOURNAL_FILES, Limits};
 use flumen_model::{PartitionNumber, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
 use std::sync::mpsc;

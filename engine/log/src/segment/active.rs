@@ -10,7 +10,7 @@ use super::seed::SegmentSeed;
 use crate::reference::Spot;
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use zerocopy::IntoBytes;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;

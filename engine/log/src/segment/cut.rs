@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use flumen_model::batch::{BATCH_HEADER_BYTES, BatchView};
 use flumen_model::copy;
-use flumen_model::limits::BATCH_BYTES_HARD_MAX;
+use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

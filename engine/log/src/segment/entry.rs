@@ -2,7 +2,7 @@
 //! little-endian, with a checksum of its own. Never evidence of what is committed, only of what is intact.
 
 use super::seed::SegmentSeed;
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

@@ -55,7 +55,7 @@ type FileKey = (u64, u64, FileKind);
 type BlockKey = (u64, u64, u32);
 
 /// Open segment files and index blocks of one shard, shared by its partitions. Bounded by
-/// [`flumen_model::limits::Limits::open_segments_max`] files and as many blocks of 4 KiB.
+/// [`flumen_model::node::limits::Limits::open_segments_max`] files and as many blocks of 4 KiB.
 pub struct OpenFiles<H: Host> {
     files: RefCell<Lru<FileKey, H::File>>,
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,

@@ -6,7 +6,7 @@ use super::active::ActiveSegment;
 use super::entry::{ENTRY_BYTES, IndexEntry};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

@@ -10,7 +10,7 @@ use super::view::{EntryAt, View};
 use crate::stubborn;
 use bytes::Bytes;
 use flumen_io::{Access, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::rc::Rc;
 

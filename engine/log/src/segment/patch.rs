@@ -13,7 +13,7 @@ use super::walk::place_of;
 use crc32c::crc32c_append;
 use flumen_io::{Access, Buf, Durability, File, Host};
 use flumen_model::batch::BatchView;
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use std::collections::BTreeMap;
 use std::io;
 use zerocopy::IntoBytes;

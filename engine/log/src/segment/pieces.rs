@@ -10,7 +10,7 @@ use super::view::View;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use flumen_io::{File, Host};
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::path::PathBuf;

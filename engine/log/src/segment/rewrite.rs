@@ -8,7 +8,7 @@ use super::view::View;
 use super::{BatchRef, ReadBudget};
 use crate::stubborn;
 use flumen_io::{Access, Buf, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;

@@ -12,7 +12,7 @@ use crate::reference::{Reference, Spot};
 use crate::stubborn;
 use bytes::Bytes;
 use flumen_io::{Access, Durability, File, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::io::ErrorKind;
 use std::ops::Range;

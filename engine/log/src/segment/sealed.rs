@@ -3,7 +3,7 @@
 
 use super::active::ActiveSegment;
 use super::index_file::INDEX_BLOCK_ENTRIES;
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 
 /// What the state keeps of a sealed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::stream::Stream;
 use crate::RollLimits;
 use flumen_io::local::join2;
 use flumen_io::{Access, Buf, Durability, File, Host};
-use flumen_model::limits::{CHUNK_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{CHUNK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Result};
 use std::io;
 use std::path::Path;

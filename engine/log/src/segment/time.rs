@@ -12,7 +12,7 @@ use super::segments::Segments;
 use super::view::View;
 use flumen_io::Host;
 use flumen_model::batch::BatchView;
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use flumen_model::{Offset, Result, UnixMillis};
 use std::cell::Cell;
 use untold::may_reach;

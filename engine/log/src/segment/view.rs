@@ -6,7 +6,7 @@ use super::entry::IndexEntry;
 use super::index_file::INDEX_BLOCK_ENTRIES;
 use super::sealed::SealedSegment;
 use bytes::Bytes;
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use std::rc::Rc;
 
 /// One segment at one moment.

@@ -18,7 +18,7 @@ use crc32c::crc32c_append;
 use flumen_io::{Access, Host};
 use flumen_model::Offset;
 use flumen_model::batch::BatchView;
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use std::path::Path;
 use zerocopy::IntoBytes;
 

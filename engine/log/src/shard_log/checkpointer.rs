@@ -9,7 +9,7 @@ use crate::journal::{Frame, FrameKind, frame_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
-use flumen_model::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{GroupId, Result};
 use flumen_replication::Point;
 use std::collections::VecDeque;

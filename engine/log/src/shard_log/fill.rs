@@ -7,7 +7,7 @@ use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_model::batch::{Batches, Stop};
-use flumen_model::limits::FILL_SEGMENT_BYTES;
+use flumen_model::node::limits::FILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 

@@ -9,7 +9,7 @@ use crate::journal::{FrameKind, frame_bytes};
 use crate::reference::{Reference, Spot};
 use crate::segment::{BatchRef, Gate, Run, Segments};
 use flumen_io::{Host, Mono};
-use flumen_model::limits::RUN_BYTES_IN_FLIGHT_MAX;
+use flumen_model::node::limits::RUN_BYTES_IN_FLIGHT_MAX;
 use flumen_model::{Code, GroupId, Offset, Result};
 use flumen_replication::{EntryKind, Write};
 use std::cell::{Cell, RefCell};

@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum Feature {
-    /// Record batches over [`ORDINARY_BATCH_BYTES_MAX`](flumen_model::limits::ORDINARY_BATCH_BYTES_MAX).
+    /// Record batches over [`ORDINARY_BATCH_BYTES_MAX`](flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX).
     LargeBatches = 1,
     /// Settings of topics that are kept as text: lists that the first format has no place for.
     SettingsAsText = 2,
@@ -31,6 +31,10 @@ pub enum Feature {
     Moves = 128,
     /// Long runs of batches that lie in their segments alone. Each directory's own matter: nothing of it is on a wire.
     WriteOnce = 256,
+    /// The topic setting `compression.validation.enable`. Finalized like queues.
+    CompressionValidation = 512,
+    /// Settings of consumer groups. Finalized like queues.
+    GroupSettings = 1024,
 }
 
 /// What every release reads that can be a member of a cluster, or no other node ever sees: nodes need not tell each other of it.
@@ -39,13 +43,19 @@ pub const FEATURES_OF_MEMBERS: u64 = Feature::LargeBatches as u64
     | Feature::Cluster as u64
     | Feature::WriteOnce as u64;
 
-/// Feature bits that this build knows.
-pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
-    | Feature::Queues as u64
+/// The cluster features of release 0.1.0. Once all are finalized, no node can go back to a release without
+/// [`Feature::WriteOnce`], so every directory turns that on too.
+pub const FEATURES_BEFORE_WRITE_ONCE: u64 = Feature::Queues as u64
     | Feature::ShareGroups as u64
     | Feature::Delays as u64
     | Feature::RenewedReplicas as u64
     | Feature::Moves as u64;
+
+/// Feature bits that this build knows.
+pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
+    | FEATURES_BEFORE_WRITE_ONCE
+    | Feature::CompressionValidation as u64
+    | Feature::GroupSettings as u64;
 
 /// How long a core waits for another that writes the superblock.
 const TURN_EVERY: Duration = Duration::from_millis(1);
@@ -53,9 +63,17 @@ const TURN_EVERY: Duration = Duration::from_millis(1);
 impl Feature {
     /// Those of some bits that a cluster finalizes, and that this build knows.
     pub fn finalized(bits: u64) -> impl Iterator<Item = Feature> {
-        [Feature::Queues, Feature::ShareGroups, Feature::Delays, Feature::RenewedReplicas, Feature::Moves]
-            .into_iter()
-            .filter(move |feature| bits & *feature as u64 != 0)
+        [
+            Feature::Queues,
+            Feature::ShareGroups,
+            Feature::Delays,
+            Feature::RenewedReplicas,
+            Feature::Moves,
+            Feature::CompressionValidation,
+            Feature::GroupSettings,
+        ]
+        .into_iter()
+        .filter(move |feature| bits & *feature as u64 != 0)
     }
 
     /// What it is, for a person.
@@ -70,6 +88,8 @@ impl Feature {
             Feature::RenewedReplicas => "renewed replicas",
             Feature::Moves => "moves",
             Feature::WriteOnce => "writing once",
+            Feature::CompressionValidation => "the topic setting compression.validation.enable",
+            Feature::GroupSettings => "consumer group settings",
         }
     }
 }

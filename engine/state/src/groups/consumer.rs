@@ -23,7 +23,7 @@ use super::group::{Turn, unknown_member};
 use super::member::Call;
 use crate::positions::Entry;
 use assignor::Assignor;
-use flumen_model::limits::CONSUMER_SESSION_MS;
+use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use member::{Held, Member, Waiting};
 use share::{Partitions, Place, Share, Topics, one_by_one};

@@ -12,7 +12,7 @@ use super::group::{Group, Turn, unknown_member};
 use super::member::Call;
 use crate::metadata::MetadataView;
 use crate::positions::{Generation, Protocol, SubscriptionName};
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, CONSUMER_WAITING_MS_MIN, GROUP_BYTES_MAX,
     GROUP_PROTOCOLS_MAX, Limits, POSITIONS_BYTES_MAX,
 };

@@ -11,7 +11,7 @@ pub use settings::{SHARE_SETTINGS, ShareSetting};
 
 use super::ConsumerGroupDescription;
 use crate::positions::Generation;
-use flumen_model::topic::Change;
+use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use super::placement::Wanted;
 use super::topic::{FirstReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
 use super::{Metadata, Outcome};
-use flumen_model::limits::TOPIC_PARTITIONS_MAX;
+use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, PartitionNumber, ProducerId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;

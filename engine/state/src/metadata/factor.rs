@@ -1,6 +1,6 @@
 //! How many replicas a topic has: what may be asked for, and what that means with so many nodes.
 
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, Result};
 use std::fmt::Display;
 

@@ -4,7 +4,7 @@
 use super::topic::{Partition, Place};
 use super::view::MetadataView;
 use flumen_model::NodeId;
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use std::collections::BTreeMap;
 
 /// How partitions stand while some nodes may be away.

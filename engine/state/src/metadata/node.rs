@@ -4,7 +4,7 @@
 use super::flat::{Reader, put_count, put_string};
 use super::state_replica::state_replica;
 use bytes::{BufMut, BytesMut};
-use flumen_model::limits::{HOST_BYTES_MAX, LISTENERS_MAX, NAME_BYTES_MAX, NODE_NUMBER_MAX};
+use flumen_model::node::limits::{HOST_BYTES_MAX, LISTENERS_MAX, NAME_BYTES_MAX, NODE_NUMBER_MAX};
 use flumen_model::{NodeId, Result};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@
 
 use super::node::{Node, NodeState};
 use super::topic::{Partition, Places, Replica};
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -2,7 +2,7 @@
 //! they are; and one that had the number before on a lost disk is never meant.
 
 use flumen_model::NodeId;
-use flumen_model::limits::NODE_NUMBER_MAX;
+use flumen_model::node::limits::NODE_NUMBER_MAX;
 use flumen_replication::ReplicaId;
 use uuid::Uuid;
 

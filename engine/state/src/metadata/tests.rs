@@ -1,7 +1,7 @@
 //! What group 0's state machine guarantees, command by command; histories and bytes stand beside it.
 
 use super::*;
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, PartitionNumber, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use uuid::Uuid;

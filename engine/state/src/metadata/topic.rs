@@ -1,8 +1,8 @@
 //! What group 0 knows of a topic, and what is left of a deleted one. Values only: nothing here changes itself.
 
 use super::factor::ReplicationFactor;
-use flumen_model::limits::REPLICAS_MAX;
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{GroupId, NodeId, PartitionNumber, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use smallvec::SmallVec;

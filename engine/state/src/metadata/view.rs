@@ -6,7 +6,7 @@ use super::node::Node;
 use super::paged::Paged;
 use super::topic::{GroupHome, Partition, Place, Replica, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_MOVES};
-use flumen_model::topic::TopicName;
+use flumen_model::node::topic::TopicName;
 use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
 use uuid::Uuid;

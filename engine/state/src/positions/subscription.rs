@@ -2,8 +2,8 @@
 
 use super::generation::Generation;
 use super::shared::SharedMap;
-use flumen_model::limits::NAME_BYTES_MAX;
-use flumen_model::topic::check_name;
+use flumen_model::node::limits::NAME_BYTES_MAX;
+use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;

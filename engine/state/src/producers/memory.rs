@@ -2,7 +2,7 @@
 //! what is in flight stands in the table's queue.
 
 use super::sequence::{BatchSequence, KeptBatch, behind};
-use flumen_model::limits::PRODUCER_BATCHES_KEPT;
+use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 
 /// The run is counted up to here. Beyond it a sequence that lies behind could as well lie ahead.
 const RUN_MAX: u32 = 1 << 30;

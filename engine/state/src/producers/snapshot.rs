@@ -6,7 +6,7 @@ use super::sequence::KeptBatch;
 use super::{NONE, Producers, Slot};
 use crate::metadata::flat::{Reader, Reading, put_count, put_fixed};
 use bytes::{BufMut, BytesMut};
-use flumen_model::limits::PRODUCER_BATCHES_KEPT;
+use flumen_model::node::limits::PRODUCER_BATCHES_KEPT;
 use flumen_model::{Code, Error, Offset, ProducerId, Result, UnixMillis};
 use smallvec::SmallVec;
 use zerocopy::little_endian::{I16, I32, I64, U16, U32, U64};

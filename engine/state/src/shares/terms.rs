@@ -1,8 +1,8 @@
 //! How records are lent: as their queue says to the group that owns it, as in Kafka to any other, and to either as its own
 //! settings say where it has some.
 
-use flumen_model::limits::{SHARE_GROUP_WINDOW_RECORDS, SHARE_WINDOW_RECORDS};
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::limits::{SHARE_GROUP_WINDOW_RECORDS, SHARE_WINDOW_RECORDS};
+use flumen_model::node::topic::TopicSettings;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::time::Duration;
 

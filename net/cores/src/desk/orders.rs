@@ -9,7 +9,7 @@ use flumen_engine::metadata::{
 };
 use flumen_io::Host;
 use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
-use flumen_model::limits::REPLICAS_MAX;
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;

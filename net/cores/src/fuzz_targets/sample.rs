@@ -27,8 +27,8 @@ use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, V
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
-use flumen_model::limits::PEER_FETCH_BYTES_MAX;
-use flumen_model::topic::Change;
+use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
+use flumen_model::node::topic::Change;
 use flumen_model::{
     Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
 };

@@ -24,7 +24,7 @@ use flumen_engine::shares::Lent;
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
-use flumen_model::limits::PEER_FETCH_BYTES_MAX;
+use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::{Error, GroupId, Offset, ProducerId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
 use rkyv::from_bytes;

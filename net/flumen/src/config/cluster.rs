@@ -3,7 +3,7 @@
 use super::Config;
 use super::units::{AddressOrOff, Kind, quoted, wrong};
 use flumen_model::NodeId;
-use flumen_model::limits::{NAME_BYTES_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{NAME_BYTES_MAX, REPLICAS_MAX};
 use flumen_node::{Address, Advertised};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

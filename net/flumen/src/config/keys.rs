@@ -8,7 +8,7 @@ use super::units::{
     Filter, Kind, Micros, OneOf, PathOrAuto, Shards, Size, Switch,
 };
 use crate::config::Config;
-use flumen_model::topic::{SETTINGS, Setting};
+use flumen_model::node::topic::{SETTINGS, Setting};
 
 /// Settings of a topic whose defaults have keys of their own, so that there is one place for each.
 const ELSEWHERE: [&str; 2] = ["segment.bytes", "max.message.bytes"];

@@ -6,7 +6,7 @@ use super::facts::{Directory, Facts};
 use crate::config::{Config, Cores, differences};
 use crate::print::units::{bytes, count, counted};
 use flumen_model::Result;
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     CACHES_MEMORY_PART, DESCRIPTORS_OF_NODE, DESCRIPTORS_OF_SHARD, DESCRIPTORS_PART_MIN, JOURNAL_BYTES_MIN,
     JOURNALS_DISK_PART, SHARDS_UNSAID_MAX,
 };

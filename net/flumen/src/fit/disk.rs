@@ -5,7 +5,7 @@
 use super::facts::{Directory, Facts};
 use crate::config::Config;
 use crate::print::units::{bytes, counted};
-use flumen_model::limits::{
+use flumen_model::node::limits::{
     BLOCK_BYTES, DISK_REFUSE_PART, DISK_RESERVE_PART, DISK_WARN_PART, JOURNAL_BYTES_MIN, JOURNAL_FILES,
     JOURNALS_DISK_PART, JOURNALS_UNSAID_BYTES_MAX, RECORDS_ROOM_BYTES_MIN,
 };

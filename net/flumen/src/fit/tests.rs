@@ -5,7 +5,7 @@ use super::choice::Choice;
 use super::facts::{Directory, Facts};
 use crate::config::{Config, Cores, Loaded, Override};
 use flumen_model::Code;
-use flumen_model::limits::{JOURNAL_BYTES_MIN, Limits};
+use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use flumen_tuning::Space;
 use proptest::prelude::*;
 use std::fmt::Write as _;

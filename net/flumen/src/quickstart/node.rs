@@ -4,7 +4,7 @@
 use crate::config::{Config, NATIVE_PORT};
 use crate::start::{Running, launch};
 use crate::verbs::ask::Ask;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::{CreateTopicRequest, TopicMetadata};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -10,7 +10,7 @@ use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
 use flumen_engine::Records;
 use flumen_engine::backup::Original;
-use flumen_model::limits::{Limits, PEER_FRAME_BYTES_MAX};
+use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
 use flumen_node::backup::back_up;
 use flumen_node::{NodeConfig, on_one_core};

@@ -6,7 +6,7 @@ use crate::exit::Exit;
 use crate::print::table::{Side, Table};
 use crate::print::{Form, note, units};
 use crate::{logging, machine};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
 use flumen_node::check::{DamageReport, PartitionReport, Report};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Lines as records: reading them with a bound, and splitting a key off. Only the line feed is not part of a line, unless
 //! it is read as text.
 
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use std::io::{self, BufRead, Read};
 

@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::print::{self, Form, progress, units};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
-use flumen_model::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
+use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::TopicMetadata;
 use indicatif::ProgressBar;

@@ -12,7 +12,7 @@ use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
 use flumen_client::Servers;
 use flumen_client::blocking::{Admin, Client};
-use flumen_model::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_wire::{QueueDescription, TopicMetadata, TrimRequest};
 use serde::Serialize;

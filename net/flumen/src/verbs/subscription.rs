@@ -8,8 +8,8 @@ use crate::print::{self, Form, units};
 use flumen_client::Servers;
 use flumen_engine::figures::unread;
 use flumen_model::batch::Batches;
-use flumen_model::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::topic::check_name;
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis, records};
 use flumen_wire::{
     CommitPositionsRequest, CommittedPosition, DeleteSubscriptionRequest, FetchPositionsRequest,

@@ -8,8 +8,8 @@ use crate::print::table::{Side, Table};
 use crate::print::{self, Form, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
-use flumen_model::limits::Limits;
-use flumen_model::topic::{Effective, TopicSettings};
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::{Effective, TopicSettings};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GroupDescription, GroupState,

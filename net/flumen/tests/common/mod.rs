@@ -3,6 +3,7 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, clippy::disallowed_methods)]
 
 pub mod chance;
+pub mod cluster;
 pub mod small_disk;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -19,7 +19,7 @@ use flumen_kafka::messages::{
     incremental_alter_configs_response,
 };
 use flumen_kafka::{Api, StrBytes, TopicRef};
-use flumen_model::topic::{Change, Effective, SettingType, Source};
+use flumen_model::node::topic::{Change, Effective, SettingType, Source};
 use flumen_model::{Code, Error, Result};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -287,7 +287,7 @@ fn change(operation: i8, value: Option<String>) -> Option<Change> {
 }
 
 fn unknown_topic(name: &str) -> Error {
-    let name: String = name.chars().take(flumen_model::limits::NAME_BYTES_MAX).collect();
+    let name: String = name.chars().take(flumen_model::node::limits::NAME_BYTES_MAX).collect();
     Error::new(Code::UnknownTopic, format!("there is no topic {name}: create it first, or look at the list"))
 }
 

@@ -19,7 +19,7 @@ use flumen_kafka::messages::metadata_response::{
 };
 use flumen_kafka::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use flumen_kafka::{Api, TopicRef, codes};
-use flumen_model::topic::{check_name, check_not_reserved};
+use flumen_model::node::topic::{check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
 use std::rc::Rc;
 use std::sync::Arc;

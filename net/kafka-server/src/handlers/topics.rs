@@ -16,7 +16,7 @@ use flumen_kafka::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use flumen_kafka::{Api, StrBytes, TopicRef, codes};
-use flumen_model::topic::TopicSettings;
+use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -6,7 +6,7 @@ use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_io::mem::{Aim, ClusterMachine, Link, MemCluster, MemHost, MemProcess};
 use flumen_kafka::Api;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Error, NodeId, Offset};
 use flumen_node::simulated::mains;
 use flumen_node::{

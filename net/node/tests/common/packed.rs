@@ -11,7 +11,7 @@ use bytes::BufMut;
 use flumen_io::mem::{MemHost, MemMachine, MemWorld};
 use flumen_io::{Access, Buf, Durability, File, Host, Machine};
 use flumen_model::ShardId;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_node::{NodeConfig, open_directory, shard_dir};
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -5,7 +5,7 @@ use super::{MemHost, NATIVE};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Read, Stream};
-use flumen_model::limits::FRAME_BYTES_MAX;
+use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, ShardId};
 use flumen_wire::*;
 use std::cell::RefCell;

@@ -17,7 +17,7 @@ use common::{MemHost, config, run_node};
 use flumen_io::Host;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_node::NodeConfig;
 use std::future::Future;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::DATA;
 use super::common::{MemHost, Seen, config};
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_io::{Host, Machine};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_node::check::Report;
 use flumen_node::{Handle, NodeConfig, simulated};
 use std::future::Future;

@@ -6,7 +6,7 @@ use super::common::Asker;
 use bytes::BytesMut;
 use flumen_io::Host;
 use flumen_model::batch::{BatchView, Batches};
-use flumen_model::limits::BATCH_BYTES_HARD_MAX;
+use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 use flumen_model::records::{Record, open};
 use flumen_model::{GroupId, Offset, ShardId};
 use flumen_node::check::Report;

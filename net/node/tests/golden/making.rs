@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flumen_io::Host;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
-use flumen_model::limits::{JOURNAL_BYTES_MIN, Limits};
+use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
 use flumen_model::{GroupId, Offset, PartitionNumber, ProducerId, UnixMillis};
 use flumen_node::simulated::accept_loss;
 use flumen_wire::*;

@@ -17,7 +17,7 @@ use common::*;
 use flumen_io::mem::MemWorld;
 use flumen_io::{Host, Stream};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
+use flumen_model::node::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 use flumen_model::{Code, GroupId, Offset, UnixMillis};
 use flumen_wire::*;
 use std::cell::Cell;

@@ -6,7 +6,7 @@ use flumen_client::core::moment::Moment;
 use flumen_client::core::session::{Engine, SocketId};
 use flumen_io::local::{Notify, select2};
 use flumen_io::{Host, Read, Stream};
-use flumen_model::limits::FRAME_BYTES_MAX;
+use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, UnixMillis};
 use flumen_wire::{FrameKind, Next, PREFACE, frame};
 use std::cell::{Cell, RefCell};

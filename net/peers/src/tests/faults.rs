@@ -3,7 +3,7 @@
 
 use super::*;
 use flumen_io::mem::{Chance, Faults, NetFaults};
-use flumen_model::limits::PEER_QUEUE_BYTES_MAX;
+use flumen_model::node::limits::PEER_QUEUE_BYTES_MAX;
 
 const ALWAYS: Chance = Chance { per_million: 1_000_000, most: None };
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::frame::{self, Frame, Next};
 use crate::outgoing::Outgoing;
-use flumen_model::limits::{PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX};
+use flumen_model::node::limits::{PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX};
 
 fn joined(slices: &[Bytes]) -> Vec<u8> {
     slices.concat()
@@ -95,12 +95,12 @@ fn heartbeats_without_end_do_not_keep_records_waiting() {
 #[test]
 fn a_queue_takes_the_largest_batch_and_is_bounded_for_either_sort() {
     let mut outgoing = Outgoing::default();
-    let largest = Bytes::from(vec![0; flumen_model::limits::BATCH_BYTES_HARD_MAX]);
+    let largest = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX]);
     assert!(outgoing.push(GROUP, append(1, largest)).is_none());
     let frame = joined(&outgoing.take().expect("one"));
     assert!(frame.len() <= PEER_FRAME_BYTES_MAX && read(&frame).expect("sound").len() == 1);
 
-    let larger = Bytes::from(vec![0; flumen_model::limits::BATCH_BYTES_HARD_MAX + (1 << 20)]);
+    let larger = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX + (1 << 20)]);
     assert!(
         outgoing.push(GROUP, append(1, larger)).is_some(),
         "the other end would refuse it, and break the link"

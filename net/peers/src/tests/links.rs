@@ -2,7 +2,7 @@
 
 use super::*;
 use flumen_io::{Receiver, Sender};
-use flumen_model::limits::PEER_SIGN_MS;
+use flumen_model::node::limits::PEER_SIGN_MS;
 use std::pin::Pin;
 
 #[test]

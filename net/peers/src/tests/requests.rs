@@ -4,7 +4,7 @@ use super::*;
 use crate::outgoing::Outgoing;
 use flumen_io::mem::{Chance, Faults, NetFaults};
 use flumen_model::Code;
-use flumen_model::limits::{PEER_PARCEL_BYTES_MAX, PEER_QUEUE_BYTES_MAX};
+use flumen_model::node::limits::{PEER_PARCEL_BYTES_MAX, PEER_QUEUE_BYTES_MAX};
 
 const MIB: usize = 1 << 20;
 

@@ -5,7 +5,7 @@ use super::*;
 use crate::greeting::{Greeting, Purpose};
 use crate::{hello, introduce};
 use flumen_io::{Read, Stream};
-use flumen_model::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 
 /// Why `caller` cannot link to `called`.
 async fn refusal(host: &MemHost, caller: &Node<MemHost>, called: &Node<MemHost>) -> String {

@@ -8,7 +8,7 @@ use flumen_io::mem::{MemHost, MemWorld};
 use flumen_log::recovery::{Replay, recover};
 use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec, journal};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, Offset, PartitionNumber, Result, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
 use std::cell::Cell;

@@ -3,7 +3,7 @@
 
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::BATCH_HEADER_BYTES;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@
 use super::{ALWAYS, BLOCK, world, write};
 use crate::mem::{Faults, MemHost, MemMachine, Outcome};
 use crate::{Access, Durability, File, Host, Machine, Receiver, Sender};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

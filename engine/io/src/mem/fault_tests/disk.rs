@@ -3,7 +3,7 @@
 use super::{ALWAYS, BLOCK, always, errno, filled, half, open, run, world, write};
 use crate::mem::{Chance, Faults, MemWorld, Pace};
 use crate::{Access, Durability, File, Host};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::mem::unchanged_tests::{disk_print, lives};
 use crate::mem::{Chance, Faults, FileChance, MemHost, MemMachine, MemWorld, Outcome, Pace};
 use crate::{Access, Durability, File, Host, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ mod space;
 
 use super::{Chance, Faults, FileChance, MemFile, MemHost, MemMachine, MemWorld};
 use crate::{Access, Buf, Durability, File, Host, Machine};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
 use std::io;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::journal::file::{COPIES, DATA_START, FileHeader};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

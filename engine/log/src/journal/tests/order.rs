@@ -3,7 +3,7 @@
 use super::*;
 use crate::journal::file::{DATA_START, FileHeader};
 use crate::journal::plan::{Plan, Stretch, gone_newest};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 
 /// Unused bytes at the end of each file.
 const LEFT: u64 = BLOCK_BYTES as u64;

@@ -1,7 +1,7 @@
 //! The ring: it goes round and round, never over what is needed, and grows rather than stop.
 
 use super::*;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 
 fn large(index: u64) -> Frame {
     Frame { payload: Bytes::from(vec![index as u8; 3000]), ..frame(index) }

@@ -6,7 +6,7 @@ use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemHost, MemWorld};
 use flumen_model::Code;
-use flumen_model::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

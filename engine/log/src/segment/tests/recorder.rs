@@ -5,7 +5,7 @@ use flumen_io::mem::{
     MemBuf, MemFile, MemHost, MemListener, MemParts, MemReceiver, MemRxHalf, MemSender, MemStream, MemTxHalf,
 };
 use flumen_io::{Access, Buf, Core, Durability, File, Host, Lock, Mono, PathKind, Space};
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -13,7 +13,7 @@ use crate::segment::view::View;
 use flumen_io::Host;
 use flumen_model::Result;
 use flumen_model::batch::{BatchView, Batches};
-use flumen_model::limits::CHUNK_BYTES;
+use flumen_model::node::limits::CHUNK_BYTES;
 use std::rc::Rc;
 
 /// The largest timestamp of what nobody has looked at.

@@ -8,7 +8,7 @@ use super::wanted::Wanted;
 use crate::groups::coordinator::{Effect, Why};
 use crate::groups::group::Turn;
 use crate::metadata::MetadataView;
-use flumen_model::limits::{GROUP_LOOK_AGAIN, GROUP_SHARE_PAUSE};
+use flumen_model::node::limits::{GROUP_LOOK_AGAIN, GROUP_SHARE_PAUSE};
 use flumen_model::{Code, Error, Mono, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -3,7 +3,7 @@
 
 use super::share::Topics;
 use crate::metadata::MetadataView;
-use flumen_model::limits::{GROUP_PATTERN_BYTES_MAX, NAME_BYTES_MAX};
+use flumen_model::node::limits::{GROUP_PATTERN_BYTES_MAX, NAME_BYTES_MAX};
 use flumen_model::{Code, Error, Result};
 use regex::bytes::{Regex, RegexBuilder};
 

@@ -7,7 +7,7 @@ use crate::groups::coordinator::{Effect, Why};
 use crate::groups::member::{Call, Member, millis};
 use crate::positions::Generation;
 use bytes::Bytes;
-use flumen_model::limits::GROUP_STORED_WHOLE_BYTES_MAX;
+use flumen_model::node::limits::GROUP_STORED_WHOLE_BYTES_MAX;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,7 +8,9 @@ use crate::groups::{
     Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, Heard, Settings,
 };
 use crate::metadata::MetadataView;
-use flumen_model::limits::{CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, SHARE_MEMBERS_PER_PARTITION};
+use flumen_model::node::limits::{
+    CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, SHARE_MEMBERS_PER_PARTITION,
+};
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

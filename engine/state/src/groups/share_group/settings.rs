@@ -2,8 +2,8 @@
 
 use super::ShareGroup;
 use crate::shares::{Rules, Start, Terms};
-use flumen_model::limits::{CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_GROUP_WINDOW_RECORDS};
-use flumen_model::topic::{Change, SettingType};
+use flumen_model::node::limits::{CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_GROUP_WINDOW_RECORDS};
+use flumen_model::node::topic::{Change, SettingType};
 use flumen_model::{Code, Error, Result};
 use std::str::FromStr;
 

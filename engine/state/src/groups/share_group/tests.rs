@@ -5,8 +5,8 @@ use crate::groups::{Heard, Settings};
 use crate::metadata::{Command, CreateTopic, Init, Metadata, MetadataView, ReplicationFactor};
 use crate::shares::Start;
 use flumen_model::Mono;
-use flumen_model::limits::Limits;
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::limits::Limits;
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use uuid::Uuid;
 
 fn jobs(partitions: u32) -> MetadataView {

@@ -6,7 +6,7 @@ use crate::positions::{
     Bounds, Command, Generation, Positions, SetGeneration, Subscription, SubscriptionName,
 };
 use bytes::Bytes;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::time::Duration;

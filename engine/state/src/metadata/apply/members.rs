@@ -3,7 +3,7 @@
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::node::Node;
 use crate::metadata::reshape::{Join, Reshape};
-use flumen_model::limits::{NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{NODE_NUMBER_MAX, NODES_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::reshape::Assignment;
 use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
 use crate::metadata::view::MetadataView;
-use flumen_model::limits::{MOVING_REPLICAS_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{MOVING_REPLICAS_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, GroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeMap;

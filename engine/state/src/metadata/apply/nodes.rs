@@ -4,7 +4,7 @@ use super::{Metadata, Outcome, invalid};
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
 use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_sound};
 use crate::metadata::view::Birth;
-use flumen_model::limits::NODES_MAX;
+use flumen_model::node::limits::NODES_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result};
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::metadata::node::{Member, Node, are_members, is_sound};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{Birth, Tables};
 use crate::metadata::{FEATURE_MOVES, Metadata};
-use flumen_model::limits::{NODES_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{GroupId, NodeId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;

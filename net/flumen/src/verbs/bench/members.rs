@@ -9,7 +9,7 @@ use flumen_io::{Host, Machine};
 use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
-use flumen_model::limits::Limits;
+use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_node::shard_spec;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,8 @@
 use super::Shown;
 use crate::setup::Setup;
 use flumen_engine::metadata::ReplicationFactor;
-use flumen_model::limits::{KAFKA_FRAME_BYTES_MAX, Limits};
-use flumen_model::topic::{SettingType, Source, TopicSettings};
+use flumen_model::node::limits::{KAFKA_FRAME_BYTES_MAX, Limits};
+use flumen_model::node::topic::{SettingType, Source, TopicSettings};
 use flumen_model::{Code, Error, Result};
 
 /// The newest release of Kafka whose stable APIs for clients are all spoken here, but for what `PROTOCOL.md` leaves out.

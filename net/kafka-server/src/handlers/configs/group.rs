@@ -5,7 +5,7 @@ use crate::connection::Connection;
 use flumen_engine::groups::{SHARE_SETTINGS, ShareChange, ShareGroup, ShareSetting};
 use flumen_io::Host;
 use flumen_model::Result;
-use flumen_model::topic::{Change, Source};
+use flumen_model::node::topic::{Change, Source};
 
 /// All settings, as they are for a group.
 pub(super) fn settings(group: &ShareGroup) -> Vec<Shown> {

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use flumen_cores::ChangeMetadata;
 use flumen_engine::metadata::{Node, Reshape, Side};
 use flumen_io::Host;
-use flumen_model::topic::{Change, SettingType, Source};
+use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Error, NodeId, Result};
 
 const RATES: [(&str, Side); 2] = [

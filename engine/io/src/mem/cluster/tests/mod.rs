@@ -13,7 +13,7 @@ use crate::mem::fault_tests::{open, write};
 use crate::mem::{MemHost, MemStream};
 use crate::{Host, Listener, Read, Stream};
 use bytes::BytesMut;
-use flumen_model::limits::BLOCK_BYTES;
+use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use crate::groups::tests::node::*;
 use crate::groups::*;
 use crate::metadata::{Command, CreateTopic, Init, Metadata, ReplicationFactor};
-use flumen_model::topic::{TopicName, TopicSettings};
+use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, Error, PartitionNumber, TopicId, UnixMillis};
 use uuid::Uuid;
 

@@ -13,7 +13,7 @@ pub use effective::{Effective, Source};
 pub use keys::{SETTINGS, Setting, SettingType};
 
 use crate::error::{Code, Error, Result};
-use crate::limits::{Limits, NAME_BYTES_MAX, QUEUE_SEGMENT_BYTES};
+use crate::node::limits::{Limits, NAME_BYTES_MAX, QUEUE_SEGMENT_BYTES};
 use keys::{Key, SETTING_COUNT};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -185,7 +185,7 @@ impl TopicSettings {
 
     /// Whether something is set that only releases with queues can read.
     pub fn is_of_queues(&self) -> bool {
-        self.set[Key::Queue as usize..].iter().any(Option::is_some)
+        self.set[Key::Queue as usize..=Key::DelayMs as usize].iter().any(Option::is_some)
     }
 
     /// So often a queue's record is delivered before it is given up; `queue.deliveries.max`.
@@ -211,6 +211,16 @@ impl TopicSettings {
     /// Whether a delay is set, which the first release with queues cannot read.
     pub fn names_delay(&self) -> bool {
         self.set[Key::DelayMs as usize].is_some()
+    }
+
+    /// Whether compressed batches are decompressed and checked before the append; `compression.validation.enable`.
+    pub fn validates_compression(&self) -> bool {
+        self.value(Key::CompressionValidation, None) == 1
+    }
+
+    /// Whether `compression.validation.enable` is set, which release 0.1.0 cannot read.
+    pub fn names_compression_validation(&self) -> bool {
+        self.set[Key::CompressionValidation as usize].is_some()
     }
 
     /// A queue keeps what nobody has taken: where it says nothing else, no age ends that. Its segments are small, since one is the

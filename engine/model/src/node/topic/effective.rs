@@ -2,7 +2,7 @@
 
 use super::keys::SETTINGS;
 use super::{SettingType, TopicSettings};
-use crate::limits::Limits;
+use crate::node::limits::Limits;
 
 /// Where an effective value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

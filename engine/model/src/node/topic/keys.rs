@@ -2,7 +2,7 @@
 //! needs. Numbers are never used again.
 
 use crate::error::{Code, Error, Result};
-use crate::limits::{
+use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
 };
 
@@ -34,10 +34,11 @@ pub(super) enum Key {
     RetryMs,
     LockMs,
     DelayMs,
+    CompressionValidation,
 }
 
 /// The newest row is the last.
-pub(super) const SETTING_COUNT: usize = Key::DelayMs as usize + 1;
+pub(super) const SETTING_COUNT: usize = Key::CompressionValidation as usize + 1;
 
 /// Kafka's type of a setting (`ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -263,6 +264,15 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
         number: 49,
         values: Values::Number { min: 0, max: 366 * DAY_MS },
         preset: Preset::Fixed(0),
+    },
+    Setting {
+        key: "compression.validation.enable",
+        about: "The leader decompresses each compressed batch and refuses it if it is corrupt or its record count is wrong. \
+                Turn this off only for trusted producers.",
+        has_effect: true,
+        number: 50,
+        values: SWITCH,
+        preset: Preset::Fixed(1),
     },
 ];
 
