@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 mod hints;
 pub(crate) mod manual;
 pub(crate) mod node;
+pub(crate) mod queue;
 pub(crate) mod records;
 pub(crate) mod topic;
 pub(crate) mod values;
@@ -19,10 +20,11 @@ use flumen_bench::BenchArgs;
 use flumen_client::Servers;
 use flumen_tuning::TuneArgs;
 use node::{BackupArgs, CheckArgs, FinalizeArgs, QuickstartArgs, RepairArgs, ShowConfigArgs, StartArgs};
+use queue::QueueCommand;
 use records::{ConsumeArgs, ProduceArgs};
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
-use topic::{QueueCommand, SubscriptionCommand, TopicCommand};
+use topic::{SubscriptionCommand, TopicCommand};
 
 /// A durable log in one binary.
 #[derive(Parser, Clone, Debug)]

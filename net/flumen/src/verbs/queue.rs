@@ -4,8 +4,8 @@ mod take;
 
 use super::ask::{Ask, now, settings};
 use super::consume;
+use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
-use crate::cli::topic::QueueCommand;
 use crate::cli::values::Position;
 use crate::exit::Exit;
 use crate::print::table::{Side, Table};

@@ -1,7 +1,7 @@
 //! `flumen queue take`: a worker on the command line. A record is done when it was printed, or when the command that it was given
 //! to has ended well.
 
-use crate::cli::topic::TakeArgs;
+use crate::cli::queue::TakeArgs;
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use crate::start::stop_on_signals;
