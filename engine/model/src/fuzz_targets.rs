@@ -3,8 +3,8 @@
 
 use crate::batch::{BatchView, Batches, validate_produced};
 use crate::limits::BATCH_BYTES_HARD_MAX;
+use crate::node::topic::TopicSettings;
 use crate::records::{self, Records, TimeWalk, Timed};
-use crate::topic::TopicSettings;
 
 /// A run of batches, and a producer's batch.
 pub fn batch(data: &[u8]) {

@@ -10,17 +10,18 @@ pub mod error;
 #[doc(hidden)]
 pub mod fuzz_targets;
 pub mod ids;
+pub mod limits;
 #[doc(hidden)]
 pub mod node;
 pub mod partitioner;
 mod pieces;
 pub mod records;
 mod time;
+pub mod topic;
 pub mod units;
 mod varint;
 
 pub use error::{Code, Error, Kind, Result};
 pub use ids::*;
-pub use node::{limits, topic};
 pub use pieces::Pieces;
 pub use time::Mono;

@@ -45,9 +45,31 @@ pub use crate::core::admin::{Subscription, TopicDescription};
 pub use crate::core::producer::ProducerSettings;
 pub use crate::core::subscriber::{GroupSettings, OutOfRange, Start, SubscriberSettings};
 pub use crate::core::worker::WorkerSettings;
-pub use flumen_model as model;
-pub use flumen_wire as wire;
 pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use servers::Servers;
 pub use settings::Settings;
 pub use tokio_face::{Admin, Client, Delivery, Job, Producer, Subscriber, Worker};
+
+/// Ids, errors and record batches: the crate `flumen-model` without the tables that belong to the node.
+///
+/// ```compile_fail,E0603
+/// use flumen_client::model::node;
+/// ```
+pub mod model {
+    pub use flumen_model::*;
+
+    #[allow(hidden_glob_reexports, reason = "it takes the node's module out of the glob")]
+    mod node {}
+}
+
+/// The frames of the native protocol: the crate `flumen-wire` without the tables that belong to the node.
+///
+/// ```compile_fail,E0603
+/// use flumen_client::wire::node;
+/// ```
+pub mod wire {
+    pub use flumen_wire::*;
+
+    #[allow(hidden_glob_reexports, reason = "it takes the node's module out of the glob")]
+    mod node {}
+}

@@ -2,8 +2,8 @@
 //! this crate is broken.
 
 use crate::frame::{self, FRAME_HEADER_BYTES, Next};
-use crate::kind::{AnyRequest, FrameKind, KINDS, echo_reply};
 use crate::message::Body;
+use crate::node::{AnyRequest, FrameKind, KINDS, Skip, echo_reply};
 use crate::{Led, Opening, Push, decode_push_end, read_opening};
 use bytes::{Bytes, BytesMut};
 use flumen_model::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX};
@@ -43,18 +43,21 @@ pub fn reply(data: &[u8]) {
     match kind {
         FrameKind::Push => drop(Push::get(&body)),
         FrameKind::PushEnd => drop(decode_push_end(&body)),
-        FrameKind::Led => {
-            let mut again = BytesMut::new();
-            if Led::get(&body).map(|led| led.put(&mut again)).is_ok() {
-                assert_eq!(again, body, "{kind:?}");
-            }
-        }
+        FrameKind::Led => round_trip::<Led>(&body),
+        FrameKind::Skip => round_trip::<Skip>(&body),
         kind => {
             let mut again = BytesMut::new();
             if echo_reply(kind, &body, &mut again).is_ok() {
                 assert_eq!(again[FRAME_HEADER_BYTES..], body, "{kind:?}");
             }
         }
+    }
+}
+
+fn round_trip<B: Body>(body: &Bytes) {
+    let mut again = BytesMut::new();
+    if B::get(body).map(|decoded| decoded.put(&mut again)).is_ok() {
+        assert_eq!(again, body);
     }
 }
 

@@ -17,7 +17,7 @@ pub const VERSION_QUEUES: u16 = 3;
 pub const VERSION_ORDERS: u16 = 4;
 /// A node that cannot serve for want of the others still lets in whoever calls himself so.
 pub const RECOVERY_CLIENT_ID: &str = "flumen-recover";
-/// The feature bits that are known here: none yet.
+/// The feature bits that [`HelloRequest::new`] asks for: none.
 pub const FEATURES: u64 = 0;
 
 message! {

@@ -15,6 +15,8 @@ mod kind;
 mod members;
 mod message;
 mod metadata;
+#[doc(hidden)]
+pub mod node;
 mod opening;
 mod positions;
 mod produce;

@@ -30,13 +30,7 @@ const NOT_LEADER: usize = 2;
 
 /// Writes the reply to a request behind `out`. One over the frame limit becomes an error reply that says so.
 pub fn encode_reply<R: Request>(correlation: u32, reply: &R::Reply, out: &mut BytesMut) {
-    let written = frame::write(R::KIND.reply_number(), correlation, out, |out| {
-        out.put_u16_le(OK);
-        reply.put(out);
-    });
-    if let Err(error) = written {
-        encode_error(R::KIND, correlation, &error, out);
-    }
+    write_reply(R::KIND.reply_number(), correlation, reply, out);
 }
 
 /// Writes the error reply to a request of a kind behind `out`.
@@ -52,15 +46,39 @@ pub fn encode_refusal(
     leader: Option<&Leader>,
     out: &mut BytesMut,
 ) {
-    frame::write(kind.reply_number(), correlation, out, |out| put_error(error, leader, out))
-        .expect("an error's message is cut to fit");
+    write_error(kind.reply_number(), correlation, error, leader, out);
 }
 
 /// Reads the body of a reply: what was asked for, or the server's error.
 pub fn decode_reply<R: Request>(body: &Bytes) -> Result<R::Reply> {
+    read_reply(body)
+}
+
+pub(crate) fn write_reply(number: u16, correlation: u32, reply: &impl Body, out: &mut BytesMut) {
+    let written = frame::write(number, correlation, out, |out| {
+        out.put_u16_le(OK);
+        reply.put(out);
+    });
+    if let Err(error) = written {
+        write_error(number, correlation, &error, None, out);
+    }
+}
+
+pub(crate) fn write_error(
+    number: u16,
+    correlation: u32,
+    error: &Error,
+    leader: Option<&Leader>,
+    out: &mut BytesMut,
+) {
+    frame::write(number, correlation, out, |out| put_error(error, leader, out))
+        .expect("an error's message is cut to fit");
+}
+
+pub(crate) fn read_reply<B: Body>(body: &Bytes) -> Result<B> {
     let mut reader = Reader::new(body);
     match u16::get(&mut reader)? {
-        OK => R::Reply::get(&reader.tail()),
+        OK => B::get(&reader.tail()),
         code => Err(get_error(code, &mut reader)?.0),
     }
 }

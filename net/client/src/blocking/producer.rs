@@ -29,7 +29,7 @@ pub struct Producer {
 
 impl Producer {
     pub(crate) fn new(servers: &Servers, settings: Settings, producer: ProducerSettings) -> Result<Producer> {
-        let batch_bytes = producer.batch_bytes;
+        let batch_bytes = producer.effective_batch_bytes();
         let driver = Driver::new(servers, ProducerEngine::new(settings, producer)?);
         Ok(Producer { driver, last_tag: 0, completed: VecDeque::new(), batch_bytes, gathered_bytes: 0 })
     }

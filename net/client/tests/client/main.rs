@@ -3,6 +3,7 @@
 // All of it is tests: an unwrap is an assertion.
 #![allow(clippy::unwrap_used)]
 
+mod compatibility;
 mod faces;
 mod golden;
 mod node;

@@ -21,7 +21,10 @@ fn world(settings: ProducerSettings, node: Node, seed: u64) -> World<ProducerEng
 }
 
 fn send(world: &mut World<ProducerEngine>, topic: &str, partition: u32, tag: u64) {
-    let value = tag.to_string();
+    send_value(world, topic, partition, tag, &tag.to_string());
+}
+
+fn send_value(world: &mut World<ProducerEngine>, topic: &str, partition: u32, tag: u64, value: &str) {
     let record = RecordRef {
         topic,
         partition: Some(PartitionNumber(partition)),
@@ -103,6 +106,17 @@ fn a_lingering_batch_waits_for_others_and_no_longer() {
     let took = start.until(world.now);
     assert!(took >= Duration::from_millis(50) && took < Duration::from_millis(60), "{took:?}");
     assert_eq!(world.node.group("t", 0).batches.len(), 2);
+}
+
+#[test]
+fn the_largest_batch_size_is_accepted_and_batches_still_fit_a_frame() {
+    use flumen_client::model::limits::{BATCH_BYTES_HARD_MAX, ORDINARY_BATCH_BYTES_MAX};
+    let settings = ProducerSettings { batch_bytes: BATCH_BYTES_HARD_MAX, ..ProducerSettings::default() };
+    let mut world = world(settings, Node::new(1).with_topic("t", 1), 1);
+    let value = "x".repeat(ORDINARY_BATCH_BYTES_MAX / 4);
+    (0..5).for_each(|tag| send_value(&mut world, "t", 0, tag, &value));
+    assert!(run(&mut world, 5).values().all(Result::is_ok));
+    assert_eq!(world.node.group("t", 0).batches.len(), 2, "three records fit a batch");
 }
 
 #[test]

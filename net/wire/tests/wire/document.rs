@@ -1,6 +1,7 @@
 //! FORMAT.md says what the table of kinds says.
 
-use flumen_wire::{AnsweredBy, Flow, KINDS};
+use flumen_wire::node::KINDS;
+use flumen_wire::{AnsweredBy, Flow};
 
 #[test]
 fn every_kind_stands_in_the_document_with_its_number_and_who_answers() {

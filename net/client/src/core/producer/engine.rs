@@ -171,7 +171,7 @@ impl ProducerEngine {
             (None, Some(key)) => partitioner::of_key(key, count),
             (None, None) => {
                 let sticky = self.stickies.entry(topic.name.clone());
-                let sticky = sticky.or_insert_with(|| Sticky::new(self.settings.batch_bytes));
+                let sticky = sticky.or_insert_with(|| Sticky::new(self.settings.effective_batch_bytes()));
                 sticky.pick(count, record.bytes(), chance)
             }
         };

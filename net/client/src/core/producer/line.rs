@@ -114,7 +114,7 @@ impl Line {
         Ok(Line {
             acks: settings.acks,
             linger: settings.linger,
-            batch_bytes: settings.batch_bytes,
+            batch_bytes: settings.effective_batch_bytes(),
             in_flight_max: settings.batches_in_flight_max,
             // A record that is larger than a batch should be still gets one of its own.
             builder: BatchBuilder::new(ORDINARY_BATCH_BYTES_MAX, settings.compression)?,

@@ -1,7 +1,7 @@
 //! How a producer behaves.
 
 use flumen_model::batch::Compression;
-use flumen_model::limits::{ORDINARY_BATCH_BYTES_MAX, PRODUCER_BATCHES_KEPT};
+use flumen_model::limits::{BATCH_BYTES_HARD_MAX, ORDINARY_BATCH_BYTES_MAX, PRODUCER_BATCHES_KEPT};
 use flumen_model::{Code, Error, Result};
 use flumen_wire::Acks;
 use std::time::Duration;
@@ -17,7 +17,9 @@ pub struct ProducerSettings {
     /// How long a record may wait for others to share its batch. Even with zero, batches fill while as many as may
     /// be are in flight.
     pub linger: Duration,
-    /// A batch is closed at this size, before compression. A larger record has one of its own.
+    /// A batch is closed at this size, before compression. A larger record has one of its own. Values up to
+    /// [`BATCH_BYTES_HARD_MAX`] are accepted, but a batch is closed at [`ORDINARY_BATCH_BYTES_MAX`] at the latest: a frame
+    /// of the native protocol holds no more.
     pub batch_bytes: usize,
     /// How batches are compressed.
     pub compression: Compression,
@@ -43,6 +45,11 @@ impl Default for ProducerSettings {
 }
 
 impl ProducerSettings {
+    /// The size at which a batch is closed.
+    pub(crate) fn effective_batch_bytes(&self) -> usize {
+        self.batch_bytes.min(ORDINARY_BATCH_BYTES_MAX)
+    }
+
     /// Refuses settings that contradict each other.
     pub(crate) fn check(&self) -> Result<()> {
         let wrong = if self.idempotence && self.acks == Acks::None {
@@ -53,8 +60,8 @@ impl ProducerSettings {
             )
         } else if self.batches_in_flight_max == 0 {
             "at least one batch must be in flight".to_string()
-        } else if self.batch_bytes > ORDINARY_BATCH_BYTES_MAX {
-            format!("a batch has at most {ORDINARY_BATCH_BYTES_MAX} bytes")
+        } else if self.batch_bytes > BATCH_BYTES_HARD_MAX {
+            format!("batch_bytes must be at most {BATCH_BYTES_HARD_MAX}")
         } else {
             return Ok(());
         };

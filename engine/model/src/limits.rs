@@ -1,0 +1,13 @@
+//! Limits that a client has to know: those of the native protocol, of names and of topic settings.
+//!
+//! The deprecated items describe the inside of a node. They remain so that programs written for 0.1.0 compile.
+
+mod deprecated;
+
+pub use crate::node::limits::{
+    BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, CLIENT_ID_BYTES_MAX, COLD_REQUEST_BYTES_MAX,
+    CONSUMER_SESSION_MS, ERROR_MESSAGE_BYTES_MAX, FRAME_BYTES_MAX, FRAME_OVERHEAD_BYTES_MAX, HELLO_BYTES_MAX,
+    NAME_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX, PRODUCER_BATCHES_KEPT, REPLICAS_MAX, SEGMENT_BYTES_MIN,
+    TOPIC_PARTITIONS_MAX, TOPIC_SETTINGS_BYTES_MAX,
+};
+pub use deprecated::*;
