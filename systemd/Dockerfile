@@ -2,6 +2,8 @@
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
+# The build context has no git history. For the commit in --version: --build-arg FLUMEN_COMMIT=$(git rev-parse --short HEAD)
+ARG FLUMEN_COMMIT
 RUN cargo install --locked --path net/flumen --root /built
 
 FROM debian:bookworm-slim
