@@ -1,7 +1,6 @@
 //! The record batch, Kafka's format v2: 61 bytes of big-endian header, viewed in place, and the records behind it.
 //! Byte for byte what the producer sent; the leader patches the base offset and the leader epoch, both outside the
-//! checksum, and a max timestamp that is not its records'. Nothing here opens a compressed batch, allocates, or trusts a
-//! length.
+//! checksum, and a max timestamp that is not its records'. A view never decompresses, allocates, or trusts a length.
 //!
 //! ```text
 //!  0 base offset i64        16 magic i8 (2)          27 base timestamp i64    51 producer epoch i16
@@ -13,12 +12,17 @@
 //! Source: Kafka's `DefaultRecordBatch`, KIP-98.
 
 mod builder;
+#[cfg(feature = "compression")]
+mod compressed;
 mod run;
 #[cfg(test)]
 pub(crate) mod tests;
 mod validate;
 
 pub use builder::{BatchBuilder, Sequence};
+#[cfg(feature = "compression")]
+#[doc(hidden)]
+pub use compressed::CompressedValidator;
 pub use run::{Batches, Stop};
 pub use validate::{Times, check_produced, validate_produced};
 

@@ -1,6 +1,5 @@
 //! Kafka's four codecs, as its clients write them, each bounded on the way back: no length field of a stranger
-//! decides how much is allocated. Compiled in with the feature `compression`; a broker that never opens a batch
-//! needs none of it.
+//! decides how much is allocated. Compiled in with the feature `compression`.
 
 use crate::batch::Compression;
 use crate::error::{Code, Error, Result};
@@ -9,6 +8,8 @@ use std::io::Read;
 
 #[cfg(feature = "compression")]
 mod codecs;
+#[cfg(feature = "compression")]
+pub(crate) mod stream;
 
 #[cfg(not(feature = "compression"))]
 mod codecs {

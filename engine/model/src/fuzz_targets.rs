@@ -32,8 +32,28 @@ pub fn records(data: &[u8]) {
             record.headers.for_each(drop);
         }
     }
+    #[cfg(feature = "compression")]
+    validation_agrees_with_decompression(&batch, BYTES_MAX);
     if let Ok(mut walk) = TimeWalk::new(batch, BYTES_MAX) {
         while let Ok(Timed::Record(..) | Timed::Piece) = walk.step() {}
+    }
+}
+
+/// A compressed batch that passes validation is one that a consumer can read.
+#[cfg(feature = "compression")]
+fn validation_agrees_with_decompression(batch: &BatchView<'_>, bytes_max: usize) {
+    use crate::batch::{CompressedValidator, Compression};
+    const STEPS_MAX: usize = 64;
+    if batch.compression() == Compression::None || batch.record_count() != batch.last_offset_delta() + 1 {
+        return;
+    }
+    let Ok(mut validator) = CompressedValidator::new(batch) else { return };
+    if (0..STEPS_MAX).map(|_| validator.step()).find(|step| *step != Ok(false)) != Some(Ok(true)) {
+        return;
+    }
+    match records::decompress(batch, bytes_max) {
+        Ok(payload) => assert!(Records::new(batch, &payload).all(|record| record.is_ok())),
+        Err(error) => assert_eq!(error.code, crate::Code::BatchTooLarge, "{error}"),
     }
 }
 

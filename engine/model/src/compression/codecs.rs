@@ -11,8 +11,11 @@ use zerocopy::{FromBytes, IntoBytes};
 
 /// Kafka's default level.
 const ZSTD_LEVEL: i32 = 3;
-/// 8 MiB: the window of level 19, and more than any batch may be worth.
-const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+/// 128 MiB: the window that level 22 declares, and the largest that Kafka's broker and Java consumer accept. Only the part
+/// that output is written to becomes resident.
+pub(super) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+/// 8 MiB, the window of level 19: the limit for readers that stay open while their caller yields, since there may be many.
+const ZSTD_READER_WINDOW_LOG_MAX: u32 = 23;
 /// The Java library's framing: magic, version and oldest compatible version.
 const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01";
 /// The Java library's block: so much is compressed at a time.
@@ -65,6 +68,7 @@ pub(super) fn decompress(
     match codec {
         Compression::None => unreachable!("nothing to decompress"),
         Compression::Snappy => unsnappy(packed, out, bytes_max),
+        Compression::Zstd => drain(codec, zstd_reader(packed, ZSTD_WINDOW_LOG_MAX)?, out, bytes_max),
         _ => drain(codec, reader(codec, packed, bytes_max)?, out, bytes_max),
     }
 }
@@ -79,13 +83,15 @@ pub(super) fn reader(
         Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(packed)),
         Compression::Snappy => Box::new(Unsnappy::new(packed, block_bytes_max)),
         Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(packed)),
-        Compression::Zstd => {
-            let mut decoder =
-                zstd::stream::read::Decoder::with_buffer(packed).map_err(|e| broken(codec, e))?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(|e| broken(codec, e))?;
-            Box::new(decoder)
-        }
+        Compression::Zstd => Box::new(zstd_reader(packed, ZSTD_READER_WINDOW_LOG_MAX)?),
     })
+}
+
+fn zstd_reader(packed: &[u8], window_log_max: u32) -> Result<impl Read + '_> {
+    let failed = |error| broken(Compression::Zstd, error);
+    let mut decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(failed)?;
+    decoder.window_log_max(window_log_max).map_err(failed)?;
+    Ok(decoder)
 }
 
 /// Reads to the end, or to one byte over the bound.
@@ -105,22 +111,24 @@ fn unsnappy(packed: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
 }
 
 /// The blocks of Java's framing, or one bare block as some other clients write it.
-struct SnappyBlocks<'a> {
+pub(super) struct SnappyBlocks<'a> {
     rest: &'a [u8],
     is_framed: bool,
 }
 
 impl<'a> SnappyBlocks<'a> {
-    fn new(packed: &'a [u8]) -> SnappyBlocks<'a> {
-        let framed = packed.strip_prefix(&SNAPPY_HEADER[..8]).and_then(|rest| rest.get(8..));
+    pub(super) fn new(packed: &'a [u8]) -> SnappyBlocks<'a> {
+        let framed = strip_snappy_header(packed);
         SnappyBlocks { rest: framed.unwrap_or(packed), is_framed: framed.is_some() }
     }
 
-    fn next(&mut self) -> Result<Option<&'a [u8]>> {
+    pub(super) fn next(&mut self) -> Result<Option<&'a [u8]>> {
         if !self.is_framed {
             self.is_framed = true;
             return Ok(Some(std::mem::take(&mut self.rest)));
         }
+        // The Java library reads concatenated streams.
+        self.rest = strip_snappy_header(self.rest).unwrap_or(self.rest);
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -130,6 +138,11 @@ impl<'a> SnappyBlocks<'a> {
         self.rest = rest;
         Ok(Some(block))
     }
+}
+
+/// What follows the header of Java's framing, whatever versions it names.
+fn strip_snappy_header(packed: &[u8]) -> Option<&[u8]> {
+    packed.strip_prefix(&SNAPPY_HEADER[..8])?.get(8..)
 }
 
 /// Unpacks one block at a time.
@@ -161,7 +174,7 @@ impl Read for Unsnappy<'_> {
     }
 }
 
-fn unsnappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
+pub(super) fn unsnappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<()> {
     // The block says its size: believed only up to the bound, and up to what snappy can make of so few bytes
     // (a copy of three bytes gives at most 64).
     let len = snap::raw::decompress_len(block).map_err(|e| broken(Compression::Snappy, e))?;

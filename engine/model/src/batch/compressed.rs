@@ -1,0 +1,49 @@
+//! Validation of a producer's compressed batch: the payload must decompress, and hold exactly the records that the header
+//! counts. The work is done in short steps, so that the caller can yield between them.
+
+mod scanner;
+#[cfg(test)]
+mod tests;
+
+use super::BatchView;
+use crate::compression::stream::{self, Decoder};
+use crate::error::Result;
+use scanner::RecordScanner;
+
+/// The decompressed bytes that one step scans at most.
+const SCAN_BYTES_MAX: usize = 32 * 1024;
+
+/// The validation of one compressed batch. It applies the rules that [`check_produced`](super::check_produced) applies to
+/// uncompressed records. It keeps no record, so there is no limit on the decompressed size.
+pub struct CompressedValidator<'a> {
+    decoder: Box<dyn Decoder + 'a>,
+    /// Bytes of the decoder's output that the scanner has seen.
+    scanned: usize,
+    scanner: RecordScanner,
+}
+
+impl<'a> CompressedValidator<'a> {
+    /// Starts the validation. Fails like [`CompressedValidator::step`].
+    ///
+    /// # Panics
+    /// When the batch is not compressed.
+    pub fn new(batch: &BatchView<'a>) -> Result<CompressedValidator<'a>> {
+        let decoder = stream::decoder(batch.compression(), batch.payload())?;
+        Ok(CompressedValidator { decoder, scanned: 0, scanner: RecordScanner::new(batch) })
+    }
+
+    /// Does the next step, and returns true when the whole batch has proved valid. Fails with `InvalidBatch`, or with
+    /// `Busy` when the codec's window cannot be allocated. Must not be called again after true or an error.
+    pub fn step(&mut self) -> Result<bool> {
+        if self.scanned == self.decoder.output().len() {
+            if !self.decoder.advance()? {
+                return self.scanner.finish().map(|()| true);
+            }
+            self.scanned = 0;
+        }
+        let rest = &self.decoder.output()[self.scanned..];
+        let piece = &rest[..rest.len().min(SCAN_BYTES_MAX)];
+        self.scanned += piece.len();
+        self.scanner.scan(piece).map(|()| false)
+    }
+}
