@@ -10,8 +10,8 @@ use flumen_cores::Router;
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::local::Notify;
 use flumen_io::{Host, Mono, Stream};
-use flumen_model::{Error, GroupId, Result};
-use flumen_wire::{FrameKind, encode_error};
+use flumen_model::{Code, Error, GroupId, Result};
+use flumen_wire::node::{FrameKind, encode_refusal};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::Shutdown;
@@ -20,6 +20,9 @@ use std::time::Duration;
 
 /// A connection that was silent for so long is idle.
 const REST_AFTER: Duration = Duration::from_secs(1);
+
+/// How many replies of unknown size a connection may have in preparation.
+const UNSIZED_REPLIES_MAX: usize = 4;
 
 /// What metrics call the software of native clients; there is only ours.
 pub(crate) const SOFTWARE: &str = "flumen";
@@ -31,6 +34,8 @@ pub(crate) struct Connection<H: Host> {
     pub(crate) stream: H::Stream,
     /// Of the protocol, as both sides have agreed.
     pub(crate) version: u16,
+    /// The feature bits that both sides support.
+    pub(crate) features: Cell<u64>,
     outgoing: RefCell<Outgoing>,
     pub(crate) subscriptions: RefCell<Subscriptions<H>>,
     /// What it was told of leaders, once it has asked.
@@ -55,6 +60,8 @@ pub(crate) struct Connection<H: Host> {
     /// What fetches under way may bring, and what the pusher reads from disk.
     fetching_bytes: Cell<usize>,
     pub(crate) pushing_bytes: Cell<usize>,
+    /// The memory charged to requests that run in tasks of their own; see [`Connection::memory_charge`].
+    pub(crate) running_bytes: Cell<usize>,
     /// Of batches on their way to other nodes.
     pub(crate) passing_bytes: Cell<usize>,
     /// When the last byte came, and since when the present write is stuck.
@@ -75,6 +82,7 @@ impl<H: Host> Connection<H> {
             router,
             stream,
             version,
+            features: Cell::new(0),
             outgoing: RefCell::default(),
             subscriptions: RefCell::default(),
             followed: RefCell::default(),
@@ -90,6 +98,7 @@ impl<H: Host> Connection<H> {
             lingers: Cell::new(false),
             fetching_bytes: Cell::new(0),
             pushing_bytes: Cell::new(0),
+            running_bytes: Cell::new(0),
             passing_bytes: Cell::new(0),
             last_read: Cell::new(now),
             writing_since: Cell::new(None),
@@ -116,29 +125,45 @@ impl<H: Host> Connection<H> {
         let outgoing = self.outgoing.borrow();
         outgoing.open() < limits.requests_in_flight_per_connection_max
             && outgoing.held_bytes() < limits.reply_bytes_per_connection_max
+            && self.running_bytes.get() < limits.reply_bytes_per_connection_max
     }
 
-    /// Waits until a fetch of so many bytes may be read, and counts them until [`Connection::fetched`]. The request
-    /// that is answered next always has its turn once the queue has room; those behind it only while they fit.
-    pub(crate) async fn wait_turn(&self, slot: u64, bytes: usize) {
-        let bytes_max = self.shard.limits().reply_bytes_per_connection_max;
+    /// What a reply of unknown size counts for until it is built.
+    pub(crate) fn reply_reservation(&self) -> usize {
+        self.shard.limits().reply_bytes_per_connection_max / UNSIZED_REPLIES_MAX
+    }
+
+    /// Runs `read` once there is room for the records that it may return, and passes it the milliseconds that took. The
+    /// request that is answered next always has its turn once the queue has room; those behind it only while they fit.
+    pub(crate) async fn read_in_turn<T>(
+        &self,
+        slot: u64,
+        bytes_max: usize,
+        read: impl AsyncFnOnce(u32) -> Result<T>,
+    ) -> Result<T> {
+        // A read returns a whole batch, however few bytes it asks for.
+        let bytes = bytes_max.max(self.reply_reservation());
+        let queue_bytes_max = self.shard.limits().reply_bytes_per_connection_max;
         let has_turn = || {
             let outgoing = self.outgoing.borrow();
             match outgoing.is_next(slot) {
-                true => outgoing.bytes() < bytes_max,
-                false => outgoing.held_bytes() + self.fetching_bytes.get() + bytes <= bytes_max,
+                true => outgoing.bytes() < queue_bytes_max,
+                false => outgoing.held_bytes() + self.fetching_bytes.get() + bytes <= queue_bytes_max,
             }
         };
+        let began = self.shard.host().now();
         while !self.is_closed() && !has_turn() {
             self.drained.notified().await;
         }
+        if self.is_closed() {
+            return Err(Error::new(Code::Closed, "the client is gone"));
+        }
         self.fetching_bytes.set(self.fetching_bytes.get() + bytes);
-    }
-
-    /// A fetch is answered, or given up.
-    pub(crate) fn fetched(&self, bytes: usize) {
+        let waited_ms = self.shard.host().now().since(began).as_millis();
+        let result = read(u32::try_from(waited_ms).unwrap_or(u32::MAX)).await;
         self.fetching_bytes.set(self.fetching_bytes.get() - bytes);
         self.drained.notify_all();
+        result
     }
 
     /// Writes what is queued until the connection closes.
@@ -211,7 +236,7 @@ impl<H: Host> Connection<H> {
     /// Refuses the connection: once the reason has left, what still comes is thrown away for a moment.
     pub(crate) async fn refuse_all(&self, error: &Error) {
         self.lingers.set(true);
-        self.out(|out| out.pack(|pack| encode_error(FrameKind::Hello, u32::MAX, error, pack)));
+        self.out(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
         self.hang_up();
         linger(self.shard.host(), &self.stream).await;
         self.lingers.set(false);

@@ -17,8 +17,9 @@ use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
 use flumen_wire::*;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ const FETCH_WAIT_MS_MAX: u32 = 60_000;
 fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
     let mut out = BytesMut::new();
     encode_reply::<R>(correlation, body, &mut out);
-    vec![out.freeze()]
+    // A reply over the frame limit became a short error, which must not keep that memory while it is queued.
+    vec![if out.len() < out.capacity() / 4 { Bytes::copy_from_slice(&out) } else { out.freeze() }]
 }
 
 impl<H: Host> Connection<H> {
@@ -58,9 +60,13 @@ impl<H: Host> Connection<H> {
         match self.answer_now(correlation, &request) {
             Some(answer) => self.answer(slot, answer),
             None => {
+                let charge = self.memory_charge(&request, body.len());
+                self.running_bytes.set(self.running_bytes.get() + charge);
                 let this = self.clone();
                 drop(self.shard.host().spawn(async move {
                     let answer = this.answer_later(slot, correlation, request).await;
+                    this.running_bytes.set(this.running_bytes.get() - charge);
+                    this.drained.notify_all();
                     if !this.is_closed() {
                         this.answer(slot, answer);
                     }
@@ -68,6 +74,26 @@ impl<H: Host> Connection<H> {
             }
         }
         Ok(())
+    }
+
+    /// What a request counts for while it runs: its own bytes, and a reservation if a few bytes can ask for a large reply or
+    /// much work. The connection is not read while its running requests are over the limit.
+    fn memory_charge(&self, request: &AnyRequest, body_bytes: usize) -> usize {
+        match request {
+            // These reserve memory when they have their turn.
+            AnyRequest::Fetch(_) | AnyRequest::Take(_) | AnyRequest::Copy(_) => body_bytes,
+            AnyRequest::ListOffsets(ListOffsetsRequest {
+                of: OffsetOf::Earliest | OffsetOf::Latest, ..
+            })
+            | AnyRequest::Settle(_)
+            | AnyRequest::Trim(_)
+            | AnyRequest::CommitPositions(_)
+            | AnyRequest::CommitAsMember(_)
+            | AnyRequest::InitProducer(_)
+            | AnyRequest::CreateTopic(_)
+            | AnyRequest::DeleteTopic(_) => body_bytes,
+            _ => body_bytes + self.reply_reservation(),
+        }
     }
 
     /// The answer to what needs no wait.
@@ -102,19 +128,21 @@ impl<H: Host> Connection<H> {
         request: AnyRequest,
     ) -> Result<Vec<Bytes>> {
         match request {
-            AnyRequest::Fetch(request) => {
+            AnyRequest::Fetch(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
-                self.wait_turn(slot, bytes_max).await;
-                let answer = self.fetch(correlation, &request, bytes_max).await;
-                self.fetched(bytes_max);
-                answer
+                let fetch = async |waited_ms| {
+                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
+                    self.fetch(correlation, &request, bytes_max).await
+                };
+                self.read_in_turn(slot, bytes_max, fetch).await
             }
-            AnyRequest::Take(request) => {
+            AnyRequest::Take(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
-                self.wait_turn(slot, bytes_max).await;
-                let answer = self.take(correlation, request).await;
-                self.fetched(bytes_max);
-                answer
+                let take = async |waited_ms| {
+                    request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
+                    self.take(correlation, request).await
+                };
+                self.read_in_turn(slot, bytes_max, take).await
             }
             AnyRequest::Settle(request) => {
                 self.settle(request).await?;
@@ -197,10 +225,9 @@ impl<H: Host> Connection<H> {
                 Ok(reply::<ReadersRequest>(correlation, &self.readers(request).await?))
             }
             AnyRequest::Copy(request) => {
-                self.wait_turn(slot, PIECE_BYTES_MAX).await;
-                let answer = self.copy(request).await;
-                self.fetched(PIECE_BYTES_MAX);
-                Ok(reply::<CopyRequest>(correlation, &answer?))
+                let piece =
+                    self.read_in_turn(slot, PIECE_BYTES_MAX, async |_| self.copy(request).await).await?;
+                Ok(reply::<CopyRequest>(correlation, &piece))
             }
             AnyRequest::Order(request) => {
                 let progress = self.router.ask_controller(request.order).await?;
@@ -210,7 +237,8 @@ impl<H: Host> Connection<H> {
                 Ok(reply::<ReplicasRequest>(correlation, &self.replicas(&request.topic)))
             }
             AnyRequest::Recover(request) => {
-                let losses = self.router.recover(&request.lost, request.is_confirmed).await?;
+                let lost: Vec<_> = distinct(request.lost).collect();
+                let losses = self.router.recover(&lost, request.is_confirmed).await?;
                 Ok(reply::<RecoverRequest>(correlation, &RecoverReply { losses }))
             }
             AnyRequest::GrowTopic(GrowTopicRequest { name, partitions }) => {
@@ -222,12 +250,13 @@ impl<H: Host> Connection<H> {
     }
 
     async fn create_topic(&self, request: CreateTopicRequest) -> Result<CreateTopicReply> {
-        let CreateTopicRequest { name, partitions, settings } = request;
+        let CreateTopicRequest { name, partitions, mut settings } = request;
+        let replicas = take_replication_factor(&mut settings)?;
         let partitions = match partitions {
             0 if self.version >= VERSION_ORDERS => self.shard.limits().default_partitions,
             asked => asked,
         };
-        let create = CreateTopic { name: name.clone(), partitions, replicas: -1, settings, rehearse: false };
+        let create = CreateTopic { name: name.clone(), partitions, replicas, settings, rehearse: false };
         self.change(create).await?;
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted again meanwhile");
         let id = self.shard.view().topic(&name).ok_or_else(gone)?.id;
@@ -247,7 +276,7 @@ impl<H: Host> Connection<H> {
         let topics = match request.topics.is_empty() {
             true => view.topics().map(|topic| self.topic_metadata(topic)).collect(),
             false => {
-                let found = request.topics.iter().filter_map(|name| view.topic(name));
+                let found = distinct(&request.topics).filter_map(|name| view.topic(name));
                 found.map(|topic| self.topic_metadata(topic)).collect()
             }
         };
@@ -286,7 +315,7 @@ impl<H: Host> Connection<H> {
         // Each leader is asked once, for all that it leads.
         let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
-        for &group in &request.groups {
+        for &group in distinct(&request.groups) {
             match self.elsewhere(group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
                 Ok(place) => by_place.entry(place).or_default().push(group),
                 Err(error) => drop(described.insert(group, Err(error))),
@@ -361,6 +390,20 @@ impl<H: Host> Connection<H> {
         let head = FetchReplyHead::new(partition.high_watermark(), partition.log_start());
         Ok(fetch_reply(correlation, head, result?))
     }
+}
+
+/// Each item once, in the order of its first occurrence.
+fn distinct<T: Ord + Copy>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let mut seen = BTreeSet::new();
+    items.into_iter().filter(move |item| seen.insert(*item))
+}
+
+/// Removes `replication.factor`, which is not a topic setting, from the settings of a new topic. Without it the topic follows
+/// the cluster.
+fn take_replication_factor(settings: &mut Vec<(String, String)>) -> Result<i16> {
+    let Some(at) = settings.iter().position(|(key, _)| key == "replication.factor") else { return Ok(-1) };
+    let message = "replication.factor must be 1 to 3, or -1 to follow the cluster";
+    settings.remove(at).1.parse().map_err(|_| Error::new(Code::InvalidReplication, message))
 }
 
 /// The group whose records a request is about.

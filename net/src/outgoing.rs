@@ -5,7 +5,8 @@ use bytes::{Bytes, BytesMut};
 use flumen_engine::Appended;
 use flumen_io::Mono;
 use flumen_model::{Error, GroupId};
-use flumen_wire::{FrameKind, Leader, ProduceReply, ProduceRequest, encode_refusal, encode_reply};
+use flumen_wire::node::{FrameKind, encode_refusal, encode_reply};
+use flumen_wire::{Leader, ProduceReply, ProduceRequest};
 use std::collections::VecDeque;
 
 /// Room for small frames is taken in pieces of this size.

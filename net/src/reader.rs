@@ -2,12 +2,15 @@
 //! appends of one read go to the journal together. It never believes a length before the bytes are there.
 
 use crate::connection::{Connection, SOFTWARE};
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use flumen_engine::{Ack, AckSink, Acks};
+use flumen_io::local::{Either, select2};
 use flumen_io::{Host, Read, Stream};
 use flumen_model::{Code, Error, GroupId, Result};
-use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, FrameKind, Next, PRODUCE_HEAD_BYTES, ProduceHead, frame};
+use flumen_wire::node::FrameKind;
+use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, PRODUCE_HEAD_BYTES, ProduceHead, frame};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Receive buffers are taken in pieces of this size; larger frames get more once a part of them is there.
 const RECEIVE_BYTES: usize = 64 * 1024;
@@ -15,6 +18,8 @@ const RECEIVE_BYTES: usize = 64 * 1024;
 const RECEIVE_BYTES_MIN: usize = 4 * 1024;
 /// So many times what has come is reserved at once for a large frame.
 const GROWTH: usize = 4;
+/// The reader yields after this long: one read may bring thousands of requests that each walk all partitions.
+const TIME_SLICE: Duration = Duration::from_micros(250);
 
 impl<H: Host> Connection<H> {
     /// Reads until the peer ends, lies or is closed.
@@ -57,20 +62,29 @@ impl<H: Host> Connection<H> {
         sink: &Rc<dyn AckSink>,
         whole: &mut usize,
     ) -> Result<usize> {
-        loop {
-            if self.is_closed() {
-                return Ok(0);
-            }
-            match frame::next_request(received)? {
+        let host = self.shard.host();
+        let mut slice_began = host.now();
+        while !self.is_closed() {
+            let (header, frame_bytes) = match frame::next_request(received)? {
                 Next::NeedMore(missing) => return Ok(missing),
-                Next::Frame { header, frame_bytes } => {
-                    self.wait_room(frame_bytes).await;
-                    *whole = frame_bytes;
-                    let frame = received.split_to(frame_bytes);
-                    self.handle(header, frame, sink)?;
-                }
+                Next::Frame { header, frame_bytes } => (header, frame_bytes),
+            };
+            *whole = frame_bytes;
+            let mut body = received.split_to(frame_bytes);
+            body.advance(FRAME_HEADER_BYTES);
+            if header.kind() == FrameKind::Produce.number() {
+                self.handle_produce(header, body, sink).await;
+                continue;
+            }
+            self.wait_room(frame_bytes).await;
+            self.handle_any(header, body.freeze())?;
+            if host.now().since(slice_began) > TIME_SLICE {
+                self.shard.flush();
+                host.yield_now().await;
+                slice_began = host.now();
             }
         }
+        Ok(0)
     }
 
     /// Back-pressure: a client that does not read its replies, or a journal without room, stops the reading.
@@ -86,34 +100,48 @@ impl<H: Host> Connection<H> {
         self.wait_to_pass().await;
     }
 
-    fn handle(
+    async fn handle_produce(
         self: &Rc<Self>,
         header: FrameHeader,
-        mut frame: BytesMut,
+        mut body: BytesMut,
         sink: &Rc<dyn AckSink>,
-    ) -> Result<()> {
-        if header.kind() != FrameKind::Produce.number() {
-            return self.handle_any(header, frame.split_off(FRAME_HEADER_BYTES).freeze());
-        }
-        let head =
-            ProduceHead::split(&frame[FRAME_HEADER_BYTES..]).map(|(head, _)| (head.group(), head.acks()));
-        let batch_at = FRAME_HEADER_BYTES + PRODUCE_HEAD_BYTES;
-        match head {
+    ) {
+        let head = ProduceHead::split(&body).map(|(head, _)| (head.group(), head.acks()));
+        let validated = match &head {
+            Ok((group, _)) => self.validate(*group, &body[PRODUCE_HEAD_BYTES..]).await,
+            Err(_) => Ok(()),
+        };
+        // After the validation, which may yield: the room must still be there when the batch is proposed.
+        self.wait_room(FRAME_HEADER_BYTES + body.len()).await;
+        match (head, validated) {
             // Nobody hears of a failure; that is what acks 0 means.
-            Ok((group, flumen_wire::Acks::None)) => match self.elsewhere(group) {
-                None => drop(self.shard.produce(group, frame.split_off(batch_at), Acks::None, None)),
-                Some(place) => {
-                    let pass_on = |at| self.pass_on(at, group, frame.split_off(batch_at), (Acks::None, None));
-                    drop(place.map(pass_on));
+            (Ok((_, flumen_wire::Acks::None)), Err(_)) => {}
+            (Ok((group, flumen_wire::Acks::None)), Ok(())) => {
+                let batch = body.split_off(PRODUCE_HEAD_BYTES);
+                match self.elsewhere(group) {
+                    None => drop(self.shard.produce(group, batch, Acks::None, None)),
+                    Some(place) => drop(place.map(|at| self.pass_on(at, group, batch, (Acks::None, None)))),
                 }
-            },
-            Ok((group, acks)) => self.produce(header, group, acks, frame.split_off(batch_at), sink),
-            Err(error) => {
+            }
+            (Ok((group, acks)), Ok(())) => {
+                self.produce(header, group, acks, body.split_off(PRODUCE_HEAD_BYTES), sink);
+            }
+            (Err(error), _) | (_, Err(error)) => {
                 let slot = self.promise(FrameKind::Produce, header.correlation(), None);
                 self.refuse(slot, &error);
             }
         }
-        Ok(())
+    }
+
+    /// Validates a batch. If that has to wait, the appends before it go to the journal meanwhile.
+    async fn validate(&self, group: GroupId, batch: &[u8]) -> Result<()> {
+        let flush = async {
+            self.shard.flush();
+            std::future::pending().await
+        };
+        let (Either::Left(result) | Either::Right(result)) =
+            select2(self.router.validate_batch(&self.shard, group, batch), flush).await;
+        result
     }
 
     fn produce(

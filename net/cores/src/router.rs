@@ -2,6 +2,8 @@
 //! there, and its answer brought back. Appends to one shard are taken in the order in which they were asked for. How
 //! messages travel, and whether to another core or another node, is decided by whoever gives the way.
 
+mod validation;
+
 use crate::desk::Desk;
 use crate::fetching::{Shared, Ticket};
 use crate::leaders::{Leaders, Witness};
@@ -18,6 +20,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
+use validation::Validation;
 
 /// The shard that makes changes of the metadata and coordinates the consumer groups.
 pub const CONTROLLER: ShardId = ShardId(0);
@@ -74,6 +77,7 @@ pub struct Router<H: Host> {
     /// Fetches of this core that several shards work at, by number.
     pub(crate) shared_fetches: RefCell<BTreeMap<u64, Shared>>,
     fetches: Cell<u64>,
+    validation: Validation,
     closed: Cell<bool>,
 }
 
@@ -97,6 +101,7 @@ impl<H: Host> Router<H> {
             nodes: OnceCell::new(),
             shared_fetches: RefCell::default(),
             fetches: Cell::new(0),
+            validation: Validation::default(),
             closed: Cell::new(false),
         })
     }

@@ -81,35 +81,6 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
 }
 
 #[test]
-fn a_compressed_bomb_is_stored_as_it_came_and_never_opened() {
-    attack(7, |host, group| async move {
-        let asker = Asker::connect(&host, 0).await;
-        // One record says that it is a million, in gzip that would not open, or open without end.
-        let mut bomb = filler(5_000).to_vec();
-        bomb[21..23].copy_from_slice(&1_u16.to_be_bytes());
-        bomb[23..27].copy_from_slice(&999_999_i32.to_be_bytes());
-        bomb[57..61].copy_from_slice(&1_000_000_i32.to_be_bytes());
-        let crc = crc32c::crc32c(&bomb[21..]);
-        bomb[17..21].copy_from_slice(&crc.to_be_bytes());
-        let bomb = Bytes::from(bomb);
-        let before = live::live_bytes();
-        assert_eq!(
-            asker
-                .ask(&ProduceRequest { group, acks: Acks::Quorum, batch: bomb.clone() })
-                .await
-                .unwrap()
-                .base_offset,
-            Offset(0)
-        );
-        assert_eq!(asker.produce(group, &["after"]).await, Ok(Offset(1_000_000)));
-        let fetch = FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
-        let got = asker.ask(&fetch).await.unwrap().batches;
-        assert_eq!(got[16..], bomb[16..], "byte for byte");
-        assert!(live::peak_bytes() - before < 1 << 20, "{} bytes for a bomb", live::peak_bytes() - before);
-    });
-}
-
-#[test]
 fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
     attack(8, |host, _| async move {
         let asker = Asker::connect(&host, 0).await;

@@ -1,0 +1,148 @@
+//! Validation of produced batches on the core of their connection, before they go to a shard. The connection waits for the
+//! result, which keeps its appends in order and delays no other connection's.
+//!
+//! A core has three decoders at most: one in each of two lanes, and one that never outlives a time slice. A batch that
+//! exceeds the time limit of the fast lane starts again in the slow lane, so ordinary batches never queue behind a
+//! decompression bomb for long.
+
+use super::{Router, closing};
+use flumen_engine::Shard;
+use flumen_engine::oneshot::{Giver, oneshot};
+use flumen_io::Host;
+use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
+use flumen_model::{Code, Error, GroupId, Result};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The core yields after this much validation.
+const TIME_SLICE: Duration = Duration::from_micros(250);
+/// The core time that a batch gets in the fast lane: enough for about 10 MiB of gzip output.
+const FAST_LANE_TIME: Duration = Duration::from_millis(25);
+/// The least that a step counts for. Work takes no time on a simulated clock.
+const STEP_TIME_MIN: Duration = Duration::from_micros(10);
+
+/// The validation state of one core.
+#[derive(Default)]
+pub(super) struct Validation {
+    fast: Rc<Lane>,
+    slow: Rc<Lane>,
+    /// Core time since the last yield. It spans batches, since one request may hold thousands of small ones.
+    slice_used: Cell<Duration>,
+}
+
+/// A first-come, first-served lock between the tasks of one core.
+#[derive(Default)]
+struct Lane {
+    is_held: Cell<bool>,
+    waiters: RefCell<VecDeque<Giver<LaneGuard>>>,
+}
+
+struct LaneGuard(Rc<Lane>);
+
+impl Lane {
+    fn try_enter(self: &Rc<Self>) -> Option<LaneGuard> {
+        (!self.is_held.replace(true)).then(|| LaneGuard(self.clone()))
+    }
+
+    async fn enter(self: &Rc<Self>) -> Result<LaneGuard> {
+        if let Some(guard) = self.try_enter() {
+            return Ok(guard);
+        }
+        let (sender, receiver) = oneshot();
+        self.waiters.borrow_mut().push_back(sender);
+        receiver.take().await.ok_or_else(closing)
+    }
+}
+
+impl Drop for LaneGuard {
+    fn drop(&mut self) {
+        // A direct handover: a connection with many batches would otherwise re-enter before any waiter runs.
+        let next = self.0.waiters.borrow_mut().pop_front();
+        match next {
+            Some(waiter) => waiter.give(LaneGuard(self.0.clone())),
+            None => self.0.is_held.set(false),
+        }
+    }
+}
+
+impl<H: Host> Router<H> {
+    /// Refuses a transactional batch, and a compressed batch that consumers could not read unless its topic has turned that
+    /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.
+    ///
+    /// # Errors
+    /// [`Code::InvalidBatch`], or the error that the leader would have found first, such as a wrong checksum.
+    pub async fn validate_batch(&self, shard: &Shard<H>, group: GroupId, bytes: &[u8]) -> Result<()> {
+        let Ok(batch) = BatchView::parse(bytes) else { return Ok(()) };
+        if batch.is_transactional() {
+            let message = "transactions are not supported; use a producer without transactional.id";
+            return check_produced(bytes, usize::MAX).and(Err(Error::new(Code::InvalidBatch, message)));
+        }
+        if batch.compression() == Compression::None {
+            return Ok(());
+        }
+        let settings = shard.view().partition(group).map(|(topic, _)| shard.settings_of(topic));
+        let bytes_max = match settings {
+            Some(settings) if !settings.validates_compression() => return Ok(()),
+            Some(settings) => settings.batch_bytes_max(shard.limits()),
+            None => usize::MAX,
+        };
+        // First the cheap checks: corruption in transit must stay a checksum error, which clients retry.
+        check_produced(bytes, bytes_max)?;
+        // Boxed to keep the state out of every connection's task.
+        Box::pin(self.validate_compressed(&batch)).await
+    }
+
+    async fn validate_compressed(&self, batch: &BatchView<'_>) -> Result<()> {
+        let Validation { fast, slow, .. } = &self.validation;
+        self.yield_if_due().await?;
+        let guard = match fast.try_enter() {
+            Some(guard) => guard,
+            None if self.run_slice(&mut CompressedValidator::new(batch)?)? => return Ok(()),
+            None => fast.enter().await?,
+        };
+        if self.run(batch, FAST_LANE_TIME).await? {
+            return Ok(());
+        }
+        drop(guard);
+        let _guard = slow.enter().await?;
+        self.run(batch, Duration::MAX).await.map(drop)
+    }
+
+    /// Validates a batch from its start. Returns false when it needs more core time than `time_max`.
+    async fn run(&self, batch: &BatchView<'_>, time_max: Duration) -> Result<bool> {
+        let mut validator = CompressedValidator::new(batch)?;
+        let mut used = Duration::ZERO;
+        while !self.run_slice(&mut validator)? {
+            used += self.validation.slice_used.get();
+            if used > time_max {
+                return Ok(false);
+            }
+            self.yield_if_due().await?;
+        }
+        Ok(true)
+    }
+
+    /// Does steps for one time slice at most. Returns whether the batch has proved valid.
+    fn run_slice(&self, validator: &mut CompressedValidator<'_>) -> Result<bool> {
+        let (mut used, mut last) = (Duration::ZERO, self.host.now());
+        let mut result = Ok(false);
+        while used < TIME_SLICE && result == Ok(false) {
+            result = validator.step();
+            let now = self.host.now();
+            used += now.since(last).max(STEP_TIME_MIN);
+            last = now;
+        }
+        self.validation.slice_used.update(|before| before + used);
+        result
+    }
+
+    async fn yield_if_due(&self) -> Result<()> {
+        if self.validation.slice_used.get() >= TIME_SLICE {
+            self.validation.slice_used.take();
+            self.host.yield_now().await;
+        }
+        if self.is_closed() { Err(closing()) } else { Ok(()) }
+    }
+}
