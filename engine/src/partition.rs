@@ -25,13 +25,13 @@ use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
 use flumen_model::{
     Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
 };
-use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
+use flumen_replication::{Driver, Entry, EntryKind, Index, Refused, ReplicaId, Term};
 use load::Load;
 use sharing::Sharing;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use waiting::{Waiting, not_leader};
+use waiting::{Waiting, lost_leadership, not_leader};
 
 /// Kind and version of a partition's own command that moves the log start. See `engine/state/FORMAT.md`.
 const MOVE_LOG_START: [u8; 4] = [1, 0, 1, 0];
@@ -92,6 +92,8 @@ pub struct Partition<H: Host> {
     pub(crate) dirty: Cell<bool>,
     pub(crate) rests: Cell<bool>,
     told: Cell<(ReplicaId, Term)>,
+    /// A log start offset and the leader epoch of its batch, cached because it takes a disk read.
+    pub(crate) start_epoch: Cell<Option<(Offset, u32)>>,
     pub(crate) closed: Cell<bool>,
     /// It is closed here, and lives on elsewhere.
     pub(crate) has_left: Cell<bool>,
@@ -131,6 +133,7 @@ impl<H: Host> Partition<H> {
             dirty: Cell::new(false),
             rests: Cell::new(false),
             told: Cell::default(),
+            start_epoch: Cell::default(),
             closed: Cell::new(false),
             has_left: Cell::new(false),
             load: Load::default(),
@@ -283,7 +286,9 @@ impl<H: Host> Partition<H> {
             return false;
         }
         let in_flight = self.in_flight_bytes.get();
-        in_flight == 0 || self.stuck.get() || in_flight + bytes <= limits.uncommitted_bytes_per_group_max
+        let fits = in_flight + bytes <= limits.uncommitted_bytes_per_group_max
+            && self.driver.borrow().as_ref().is_none_or(|driver| driver.has_capacity(bytes));
+        in_flight == 0 || self.stuck.get() || fits
     }
 
     /// Its followers do not answer: nobody waits for it until something is committed.
@@ -322,10 +327,7 @@ impl<H: Host> Partition<H> {
         let count = view.record_count();
         let sequence = sequence_of(&view);
         if self.in_flight_bytes.get() + batch.len() > limits.uncommitted_bytes_per_group_max {
-            return Err(Error::new(
-                Code::Busy,
-                "too many bytes in flight on this partition: send again after an ack",
-            ));
+            return Err(backlogged());
         }
         let stamp = (settings.timestamps() == Timestamps::AppendTime).then_some(now);
         let timestamp = stamp.unwrap_or(times.newest);
@@ -352,7 +354,7 @@ impl<H: Host> Partition<H> {
         let mut driver = self.driver.borrow_mut();
         let driver = driver.as_mut().filter(|driver| driver.term() == term).ok_or_else(no_leader_yet)?;
         if matches!(ack, Some((Acks::Quorum, _))) {
-            self.check_answering(driver, settings.replicas_min())?;
+            self.check_answering(driver, self.min_insync())?;
         }
         let base_offset = self.next_offset.get();
         match stamp {
@@ -361,7 +363,7 @@ impl<H: Host> Partition<H> {
         }
         batch::assign(&mut batch, base_offset, term.0);
         let bytes = batch.len();
-        let index = driver.propose(EntryKind::Batch, share(batch)).or_else(|_| not_leader())?;
+        let index = driver.propose(EntryKind::Batch, share(batch)).or_else(|why| self.refusal(why))?;
         self.noted.set(index);
         self.proposed.set((index, term));
         if let Some(sequence) = &sequence {
@@ -386,10 +388,16 @@ impl<H: Host> Partition<H> {
                 "acked records are damaged: the partition is read-only; see `flumen check`",
             )
         })?;
-        match driver.propose(EntryKind::Command, command) {
-            Ok(index) => Ok((index, driver.term())),
-            Err(_) if is_alone(&self.log) => Err(no_leader_yet()),
-            Err(_) => not_leader(),
+        let index = driver.propose(EntryKind::Command, command).or_else(|why| self.refusal(why))?;
+        Ok((index, driver.term()))
+    }
+
+    /// The error for a proposal that Raft refused. Nothing was written.
+    fn refusal<T>(&self, why: Refused) -> Result<T> {
+        match why {
+            Refused::Full => Err(backlogged()),
+            _ if is_alone(&self.log) => Err(no_leader_yet()),
+            _ => not_leader(),
         }
     }
 
@@ -430,7 +438,12 @@ impl<H: Host> Partition<H> {
     /// Tells everybody that the partition is gone.
     pub(crate) fn close(&self, error: &Error) {
         self.closed.set(true);
-        self.waiting.refuse(error);
+        // The other replicas of a partition that moved may still commit what was proposed here.
+        self.waiting.refuse(&if error.code == Code::UnknownTopic {
+            error.clone()
+        } else {
+            lost_leadership()
+        });
         self.wake_watchers();
     }
 
@@ -455,6 +468,10 @@ impl<H: Host> Partition<H> {
         let watcher = self.watchers.borrow_mut().remove(&watch.0);
         drop(watcher);
     }
+}
+
+fn backlogged() -> Error {
+    Error::new(Code::Busy, "the partition has too many uncommitted batches: send again after an ack")
 }
 
 fn no_leader_yet() -> Error {

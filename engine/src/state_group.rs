@@ -122,11 +122,11 @@ impl<H: Host, M: StateMachine> StateGroup<H, M> {
         }
     }
 
-    /// The term in which this node serves the group, or why it does not.
+    /// The term in which this node serves the group, or why it does not. Without a lease its state may be stale.
     pub(crate) fn check_serving(&self) -> Result<Term> {
         let driver = self.driver.borrow();
         let driver = driver.as_ref().ok_or_else(damaged)?;
-        self.serving_term().ok_or_else(|| not_serving(driver))
+        self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving(driver))
     }
 
     /// Whether the state is at least as new as it was before the last start. A replica that begins again knows less of what is
@@ -277,7 +277,7 @@ fn not_serving(driver: &Driver) -> Error {
 
 fn lost_leadership() -> Error {
     Error::new(
-        Code::NotReady,
+        Code::Timeout,
         "the node stopped leading the metadata while this was being committed: look whether it was done, or ask again",
     )
 }

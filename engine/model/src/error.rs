@@ -58,15 +58,15 @@ macro_rules! codes {
 codes! {
     /// The node is starting or the group has no leader yet.
     NotReady = 1, Retry, kafka 5;
-    /// Too much is in flight: back off.
+    /// Too much is in flight: back off. Nothing was written.
     Busy = 2, Retry, kafka 89;
-    /// A wait ran out of time.
+    /// A wait ran out of time, or the leader changed meanwhile. The outcome of a write is unknown.
     Timeout = 3, Retry, kafka 7;
     /// Stored records could not be read just now; they are not damaged.
     ReadFailed = 4, Retry, kafka 56;
     /// The partition has fewer replicas than its topic wants for such an append.
     NotEnoughReplicas = 5, Retry, kafka 19;
-    /// This replica does not lead the group.
+    /// This replica does not lead the group. A batch that gets this error was not written.
     NotLeader = 10, NotLeader, kafka 6;
     /// The partition is owned by another shard of this node: connect to that one.
     WrongShard = 11, NotLeader, kafka 6;

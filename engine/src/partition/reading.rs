@@ -6,6 +6,7 @@ use crate::replicated::{Role, is_alone};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_model::{Code, Error, Offset, Result};
+use flumen_replication::Driver;
 
 /// What a read from memory brought.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl<H: Host> Partition<H> {
         }
         // A new leader does not know yet how far the one before it had come: its consumers wait, and are not sent away.
         let is_beyond = from > end && !matches!(self.role.get(), Role::Leads(_));
-        if is_beyond && !is_alone(&self.log) && !self.has_quorum() {
+        if is_beyond && !is_alone(&self.log) && !self.has_lease() {
             // Another one may lead by now, and have more.
             return not_leader();
         }
@@ -81,19 +82,13 @@ impl<H: Host> Partition<H> {
                 "the partition has a new leader, which does not know its end yet: ask again after a moment",
             )),
             // Cut off from the others, it does not know how far a new leader has come: an end never falls.
-            _ if self.follows() || !(is_alone(&self.log) || self.has_quorum()) => not_leader(),
+            _ if self.follows() || !(is_alone(&self.log) || self.has_lease()) => not_leader(),
             _ => Ok(self.high_watermark()),
         }
     }
 
-    /// Whether a majority has answered so lately that it cannot have another leader.
-    fn has_quorum(&self) -> bool {
-        self.driver.borrow().as_ref().is_some_and(|driver| {
-            driver
-                .conf()
-                .electorates()
-                .all(|voters| 2 * driver.answering().filter(|id| voters.contains(id)).count() > voters.len())
-        })
+    fn has_lease(&self) -> bool {
+        self.driver.borrow().as_ref().is_some_and(Driver::has_lease)
     }
 
     /// Whether somebody else may lead. What a node has of a damaged partition is read where nobody else has it.

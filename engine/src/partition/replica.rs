@@ -15,9 +15,18 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 impl<H: Host> Partition<H> {
+    /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are online or not.
+    pub(super) fn min_insync(&self) -> usize {
+        let (configured, replicas) = (self.settings.borrow().replicas_min(), self.replicas.borrow());
+        match configured <= 1 || replicas.is_empty() {
+            true => configured,
+            false => configured.min(self.nodes_among(replicas.iter().map(|replica| replica.id))),
+        }
+    }
+
     /// Whether `min.insync.replicas` asks for more disks than a commit is sure to mean. Of an even number of voters two may share one.
     pub(super) fn wants_more_than_majority(&self) -> bool {
-        self.settings.borrow().replicas_min() > self.log.state().start.conf.voters.len().div_ceil(2)
+        self.min_insync() > self.log.state().start.conf.voters.len().div_ceil(2)
     }
 
     /// On how many nodes some replicas are: one that moves between two cores is there twice.
@@ -51,7 +60,7 @@ impl<H: Host> Partition<H> {
     /// Answers those who wait for so many disks, when these have their batches or have fallen out.
     pub(super) fn release_held(&self) {
         self.waiting.release(|index| {
-            let (driver, wanted) = (self.driver.borrow(), self.settings.borrow().replicas_min());
+            let (driver, wanted) = (self.driver.borrow(), self.min_insync());
             let driver = driver.as_ref()?;
             if self.nodes_among(driver.holding(index)) >= wanted {
                 return Some(Ok(()));

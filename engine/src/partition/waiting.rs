@@ -115,11 +115,11 @@ impl Waiting {
     }
 }
 
-/// What became of a batch is unknown: clients send it again, and a repeat is recognized.
+/// An unknown outcome: the next leader may commit the batch. Never `NotLeader`, which tells clients that nothing was written.
 pub(super) fn lost_leadership() -> Error {
     Error::new(
-        Code::NotLeader,
-        "this node stopped leading the partition before the batch was committed: refresh the metadata and send again",
+        Code::Timeout,
+        "this node stopped leading the partition before the batch was committed, so it may or may not be stored: send it again",
     )
 }
 

@@ -106,15 +106,20 @@ impl<H: Host> Shard<H> {
     pub(super) fn rouse(&self, replica: &dyn Replicated<H>) {
         replica.rests().set(false);
         let timed = self.resting.borrow_mut().remove(&replica.log().group());
-        self.timed.borrow_mut().extend(timed.map(|timed| Timed { led_at: self.now_ticks(), ..timed }));
+        let now = self.now_ticks();
+        self.timed.borrow_mut().extend(timed.map(|timed| Timed { led_at: now, ticked_at: now, ..timed }));
     }
 
     /// Has all groups that rest be looked at: what they rely on may have changed.
     pub(super) fn rouse_all(&self) {
+        self.wake_all_as_of(self.now_ticks());
+    }
+
+    fn wake_all_as_of(&self, ticked_at: u64) {
         let led_at = self.now_ticks();
         for (group, timed) in self.resting.take() {
             self.with_group(group, |replica| replica.rests().set(false));
-            self.timed.borrow_mut().push(Timed { led_at, ..timed });
+            self.timed.borrow_mut().push(Timed { led_at, ticked_at, ..timed });
         }
     }
 
@@ -143,17 +148,18 @@ impl<H: Host> Shard<H> {
     /// Looks whether the process has stood still. For whoever has just got a client's request, which may come before the next tick:
     /// a leader must not answer it on the strength of what its followers said long ago.
     pub fn notice_pause(&self) {
-        let missed = self.awake_at.get().map_or(0, |at| self.now_ticks() - at);
-        if missed < PAUSE_TICKS {
+        let now_ticks = self.now_ticks();
+        let missed = self.awake_at.get().map_or(0, |at| now_ticks - at);
+        if missed <= CALM_TICKS + 1 {
             return;
         }
-        self.awake_at.set(Some(self.now_ticks()));
-        self.rouse_all();
+        self.awake_at.set(Some(now_ticks));
+        if missed >= PAUSE_TICKS {
+            // The pause counts for quiesced Raft groups too.
+            self.wake_all_as_of(now_ticks - missed);
+        }
         for timed in self.timed.borrow_mut().iter_mut() {
-            timed.ticked_at = self.now_ticks();
-            self.with_group(timed.group, |replica| {
-                replica.driver().borrow_mut().as_mut().map(|driver| driver.miss_ticks(missed))
-            });
+            self.with_group(timed.group, |replica| timed.count_missed_ticks(replica, now_ticks));
         }
     }
 
@@ -200,6 +206,7 @@ impl<H: Host> Shard<H> {
         }
         let candidacy = self.candidacy(replica.log(), now_ticks - timed.led_at);
         let may_rest = is_whole && candidacy == Candidacy::Willing;
+        timed.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timed.ticked_at).clamp(1, CALM_TICKS);
         (timed.next_at, timed.ticked_at) = (now_ticks + CALM_TICKS, now_ticks);
         let mut leads = false;
@@ -280,6 +287,16 @@ impl<H: Host> Shard<H> {
 }
 
 impl Timed {
+    /// A late timer gives the driver at most [`CALM_TICKS`], so that a slow node starts no election. The rest of the elapsed time
+    /// still counts against a leader's lease.
+    fn count_missed_ticks<H: Host>(&mut self, replica: &dyn Replicated<H>, now_ticks: u64) {
+        let missed = (now_ticks - self.ticked_at).saturating_sub(CALM_TICKS);
+        self.ticked_at += missed;
+        if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| missed > 0) {
+            driver.miss_ticks(missed);
+        }
+    }
+
     /// Stands for election when it is its turn.
     fn ask(&mut self, driver: &mut Driver, now_ticks: u64) {
         self.asks = self.asks.filter(|_| driver.leader().is_none());

@@ -42,6 +42,29 @@ impl<H: Host> Shard<H> {
         }
         Ok(Some((search.found, search.end.max(search.low))))
     }
+
+    /// The leader epoch of the batch that holds `offset`; at the end of the log, the current epoch.
+    ///
+    /// # Errors
+    /// As [`Shard::read`].
+    pub async fn epoch_at(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<H>>,
+        offset: Offset,
+    ) -> Result<Option<u32>> {
+        if offset >= partition.readable_end()? {
+            return Ok(Some(partition.leader_epoch().0));
+        }
+        if let Some((_, epoch)) = partition.start_epoch.get().filter(|(start, _)| *start == offset) {
+            return Ok(Some(epoch));
+        }
+        let run = self.read(partition, offset, 1).await?;
+        let epoch = run.first().and_then(|run| Batches::new(run).next()).map(|batch| Seen::of(&batch).epoch);
+        if offset == partition.log_start() {
+            partition.start_epoch.set(epoch.map(|epoch| (offset, epoch)));
+        }
+        Ok(epoch)
+    }
 }
 
 /// What matters here of a batch.

@@ -178,7 +178,7 @@ fn a_leader_that_comes_back_takes_anew_what_was_cut_off() {
         let first = cluster.leader(&topic, 0).await;
         assert_eq!(cluster.append(&topic, first).await, Ok(()));
         cluster.wire.cut(first, true, true);
-        assert_eq!(cluster.append(&topic, first).await, Err(Code::NotLeader), "nobody else has it");
+        assert_eq!(cluster.append(&topic, first).await, Err(Code::Timeout), "the outcome is unknown");
         cluster.leader_but(&topic, 0, first).await;
         cluster.wire.heal();
         cluster.equal_log(topic.partitions[0].group).await;

@@ -66,12 +66,13 @@ impl Driver {
         let timeout =
             election_timeout(config.seed, config.id.0, term, now_ticks, config.election_ticks, config.rank);
         raw.raft.set_randomized_election_timeout(timeout);
-        if *candidacy == Candidacy::Never && !is_leader && raw.raft.election_elapsed + 1 >= timeout {
-            // It only notes that nobody leads, so that it can vote for another.
+        let never_campaigns = *candidacy == Candidacy::Never || !raw.raft.promotable();
+        if never_campaigns && !is_leader && raw.raft.election_elapsed + 1 >= timeout {
+            // It only notes that nobody leads, so that it can vote for another and stops naming a silent leader.
             raw.raft.become_follower(term, 0);
         }
         raw.tick();
-        self.answers.tick(self.config.election_ticks, self.commit());
+        self.answers.advance(1, self.config.election_ticks, self.commit());
         self.give_up_lost_snapshots();
         self.trim();
     }
@@ -116,7 +117,7 @@ impl Driver {
             _ => return,
         }
         if self.raw.raft.prs().get(m.from).is_some() {
-            self.answers.note(&message);
+            self.answers.note(&message, self.config.election_ticks);
         }
         let (kind, last_of) = (message.kind(), message.rests().then(|| message.from()));
         if message.is_heartbeat() {

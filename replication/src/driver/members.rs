@@ -24,7 +24,8 @@ pub enum Candidacy {
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     ticks: u64,
-    /// Until then answers may have lain unread for long, and say nothing of now.
+    /// When the last missed ticks began. Answers that are read before `stale_until` may be that old.
+    stale_since: u64,
     stale_until: u64,
     /// Who, when, and whether it takes no leadership over, if it has said so or not.
     last: Vec<(ReplicaId, u64, Option<bool>)>,
@@ -33,26 +34,31 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// A tick. Whoever was silent for `patience` of them is forgotten.
-    pub(super) fn tick(&mut self, patience: usize, commit: Index) {
-        self.ticks += 1;
-        let ticks = self.ticks;
-        if ticks.is_multiple_of(patience as u64) {
+    /// Lets `elapsed` ticks pass. A member that was silent for `patience` ticks is forgotten.
+    pub(super) fn advance(&mut self, elapsed: u64, patience: usize, commit: Index) {
+        let (before, ticks) = (self.ticks, self.ticks + elapsed);
+        self.ticks = ticks;
+        if ticks / patience as u64 > before / patience as u64 {
             self.marks = (self.marks.1, commit);
         }
         self.last.retain(|(_, at, _)| ticks - at <= patience as u64);
     }
 
     /// A message came in.
-    pub(super) fn note(&mut self, message: &Message) {
-        if !message.is_answer() || self.ticks < self.stale_until {
+    pub(super) fn note(&mut self, message: &Message, patience: usize) {
+        let arrived = if self.ticks < self.stale_until { self.stale_since } else { self.ticks };
+        if !message.is_answer() || self.ticks - arrived >= patience as u64 {
             return;
         }
         let abstains = message.abstains();
         match self.last.iter_mut().find(|(id, ..)| *id == message.from()) {
-            Some((_, at, known)) => (*at, *known) = (self.ticks, abstains.or(*known)),
-            None => self.last.push((message.from(), self.ticks, abstains)),
+            Some((_, at, known)) => (*at, *known) = (arrived, abstains.or(*known)),
+            None => self.last.push((message.from(), arrived, abstains)),
         }
+    }
+
+    fn is_within(&self, id: ReplicaId, ticks: u64) -> bool {
+        self.last.iter().any(|(known, at, _)| *known == id && self.ticks - at <= ticks)
     }
 
     /// Whether somebody takes no leadership over; none while he has not said.
@@ -74,9 +80,23 @@ impl Driver {
     /// The caller has stood still for so many ticks. That starts no election; but what members said before is so much older, and
     /// they may have another leader by now.
     pub fn miss_ticks(&mut self, ticks: u64) {
-        self.answers.ticks += ticks;
-        self.answers.stale_until = self.answers.ticks + STALE_TICKS;
-        self.answers.tick(self.config.election_ticks, self.commit());
+        self.answers.stale_since = self.answers.ticks;
+        self.answers.stale_until = self.answers.ticks + ticks + STALE_TICKS;
+        self.answers.advance(ticks, self.config.election_ticks, self.commit());
+    }
+
+    /// Whether this replica leads, and a majority has responded so recently that no other replica can have been elected. The
+    /// caller must account for all elapsed time, with [`Driver::tick`] or [`Driver::miss_ticks`].
+    pub fn has_lease(&self) -> bool {
+        // A follower's election timer starts before its response arrives: the last fifth is the margin for that.
+        let lease_ticks = self.config.election_ticks as u64 * 4 / 5;
+        let is_recent = |id: &&ReplicaId| **id == self.config.id || self.answers.is_within(**id, lease_ticks);
+        // The target of a leadership transfer campaigns as soon as it has caught up, without an election timeout.
+        let transferee = self.raw.raft.lead_transferee.map(ReplicaId);
+        let is_transferred = transferee.is_some_and(|to| self.matched(to) == Some(self.last_index()));
+        let has_majority =
+            |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_recent).count() > voters.len();
+        self.is_leader() && !is_transferred && self.conf().electorates().all(has_majority)
     }
 
     /// The members that have answered within an election timeout, learners and itself included, sorted. Nobody, unless it
@@ -97,6 +117,11 @@ impl Driver {
         let keeps_up =
             |id: &ReplicaId| self.matched(*id).is_some_and(|matched| matched >= self.answers.marks.0);
         self.answering().filter(move |id| *id == self.config.id || keeps_up(id))
+    }
+
+    /// The members of [`Driver::in_sync`] that could take over: they report neither missing records nor a full or slow disk.
+    pub fn caught_up(&self) -> impl Iterator<Item = ReplicaId> {
+        self.in_sync().filter(|id| *id == self.config.id || self.answers.abstains(*id) == Some(false))
     }
 
     /// The members that durably have everything up to `index`, as far as it knows, sorted. Nobody, unless it leads.

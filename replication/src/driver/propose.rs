@@ -29,13 +29,17 @@ impl Driver {
         self.append(EntryKind::Noop, Bytes::new())
     }
 
+    /// Whether a proposal of this size stays within the limits on uncommitted entries; if not, it is [`Refused::Full`].
+    pub fn has_capacity(&self, bytes: usize) -> bool {
+        let raft = &self.raw.raft;
+        let (entries, held) = (raft.raft_log.last_index() - raft.raft_log.committed, raft.uncommitted_size());
+        entries < self.config.uncommitted_entries_max
+            && (held == 0 || bytes == 0 || (held + bytes) as u64 <= self.config.uncommitted_bytes_max)
+    }
+
     pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Index, Refused> {
         self.check_leads()?;
-        let raft = &mut self.raw.raft;
-        let uncommitted = raft.raft_log.last_index() - raft.raft_log.committed;
-        if uncommitted >= self.config.uncommitted_entries_max
-            || !raft.append_entry(&mut [proposal(kind, data)])
-        {
+        if !self.has_capacity(data.len()) || !self.raw.raft.append_entry(&mut [proposal(kind, data)]) {
             return Err(Refused::Full);
         }
         self.broadcast = true;

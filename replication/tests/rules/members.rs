@@ -117,3 +117,24 @@ fn a_leader_that_stood_still_counts_nobody_until_there_are_new_answers() {
     ring.run(10);
     assert_eq!(answering(&mut ring, 1), ids([1, 2, 3]));
 }
+
+#[test]
+fn a_lease_ends_before_an_election_can_start_however_the_time_passes() {
+    let mut ring = Ring::new(3);
+    ring.elect_this(1);
+    ring.run(10);
+    assert!(ring.driver(1).has_lease() && !ring.driver(2).has_lease());
+    (0..3).for_each(|_| ring.driver(1).miss_ticks(2));
+    assert!(!ring.driver(1).has_lease());
+    ring.run(10);
+    assert!(ring.driver(1).has_lease());
+}
+
+#[test]
+fn a_lease_ends_with_the_start_of_a_leadership_transfer() {
+    let mut ring = Ring::new(3);
+    ring.elect_this(1);
+    ring.run(10);
+    ring.driver(1).transfer_leader(id(2));
+    assert!(ring.driver(1).is_leader() && !ring.driver(1).has_lease());
+}

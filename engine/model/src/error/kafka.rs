@@ -34,6 +34,10 @@ const ANY: &[i16] = &[];
 const BY_API: &[(&[Code], &[i16], i16)] = &[
     // OFFSET_NOT_AVAILABLE: a new leader does not know yet where its log ends (KIP-207). All ask again.
     (&[NotReady], &[LIST_OFFSETS], 78),
+    // REQUEST_TIMED_OUT: the batch may be stored. Producers read 6 and 56 as "not written", and resend even with `retries=0`.
+    (&[Timeout, Closed, LogFailed], &[PRODUCE], 7),
+    // NOT_ENOUGH_REPLICAS: not written, and the leader is the right one. librdkafka does not retry 89.
+    (&[Busy], &[PRODUCE], 19),
     // NOT_LEADER_OR_FOLLOWER: all look for the leader and ask again. Java's consumer dies of 5, 7 and 8 in a fetch.
     (PASSING, LEADER, 6),
     // NOT_CONTROLLER: the one word here that makes Java's and Go's admin clients ask again.
@@ -153,7 +157,7 @@ mod tests {
 
     /// Each API by key, what its requests can meet beside [`ALWAYS`], and the numbers that may ever leave.
     const MAY_LEAVE: &[(i16, &str, &[Code], &[i16])] = &[
-        (0, "Produce", WRITTEN, &[2, 3, 6, 10, 19, 32, 42, 45, 46, 47, 56, 76, 87]),
+        (0, "Produce", WRITTEN, &[2, 3, 6, 7, 10, 19, 32, 42, 45, 46, 47, 56, 76, 87]),
         (1, "Fetch", READ, &[-1, 1, 2, 3, 6]),
         (2, "ListOffsets", READ, &[1, 3, 6, 35, 42, 56, 78]),
         (3, "Metadata", TOPICS, &[3, 5, 17, 36, 37, 40, 42, 44, 56]),
@@ -199,9 +203,16 @@ mod tests {
     }
 
     #[test]
+    fn produce_tells_an_unknown_outcome_from_backpressure_and_from_a_wrong_leader() {
+        assert_eq!([Timeout, Closed, LogFailed].map(|code| code.kafka_on(PRODUCE)), [7; 3]);
+        assert_eq!([Busy, NotEnoughReplicas].map(|code| code.kafka_on(PRODUCE)), [19; 2]);
+        assert_eq!([NotLeader, WrongShard, NotReady].map(|code| code.kafka_on(PRODUCE)), [6; 3]);
+    }
+
+    #[test]
     fn what_passes_is_never_said_in_a_word_that_is_final() {
         // Of these Java's clients make exceptions that are repeated (`RetriableException`).
-        const REPEATED: [i16; 10] = [5, 6, 7, 14, 15, 16, 41, 56, 78, 89];
+        const REPEATED: [i16; 11] = [5, 6, 7, 14, 15, 16, 19, 41, 56, 78, 89];
         for api in 0..=93 {
             for code in PASSING {
                 assert!(REPEATED.contains(&code.kafka_on(api)), "{code:?} of API {api}");
