@@ -3,11 +3,16 @@
 
 use flumen_engine::Leadership;
 use flumen_engine::table::GroupTable;
+use flumen_io::Mono;
 use flumen_io::local::Notify;
 use flumen_model::{GroupId, NodeId, ShardId};
 use smallvec::SmallVec;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// An election is over within this time. A node that knows no leader for longer cannot reach it, or there is no majority.
+const ELECTION_MOST: Duration = Duration::from_secs(2);
 
 /// Who says so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +26,13 @@ pub enum Witness {
 /// What each has said last of one group.
 type Said = SmallVec<[(Witness, Leadership); 1]>;
 
+/// A Raft group for which this node knows no leader.
+#[derive(Clone, Copy)]
+struct Leaderless {
+    since: Mono,
+    last_leader: Option<NodeId>,
+}
+
 /// The leaders of all groups that this node has heard of.
 #[derive(Default)]
 pub struct Leaders {
@@ -28,18 +40,51 @@ pub struct Leaders {
     /// The partitions that this node leads, with their epochs; and how often that has changed.
     own: RefCell<BTreeMap<(GroupId, ShardId), u32>>,
     own_changes: Cell<u64>,
+    leaderless: RefCell<BTreeMap<GroupId, Leaderless>>,
+    /// How many Raft groups each node leads.
+    led_counts: RefCell<BTreeMap<NodeId, usize>>,
+    /// The replicas that their leaders report as out of sync.
+    out_of_sync: RefCell<BTreeSet<(GroupId, NodeId)>>,
+    /// Set in a cluster only.
+    clock: OnceCell<Box<dyn Fn() -> Mono>>,
     changed: Notify,
 }
 
 impl Leaders {
     /// Who leads a group, by the newest word; `None` of one that this node has not heard of.
     pub fn of(&self, group: GroupId) -> Option<Leadership> {
-        let known = self.known.borrow();
-        known
-            .get(&group)?
-            .iter()
-            .map(|(_, said)| *said)
-            .max_by_key(|said| (said.epoch, said.leader.is_some()))
+        newest(self.known.borrow().get(&group)?)
+    }
+
+    /// Whether this node has known no leader of a Raft group for longer than an election takes. Other nodes may know one.
+    pub fn is_unreachable(&self, group: GroupId) -> bool {
+        let leaderless = self.leaderless.borrow().get(&group).copied();
+        leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_MOST)
+    }
+
+    /// The node that last led a Raft group that has no known leader now.
+    pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.leaderless.borrow().get(&group)?.last_leader
+    }
+
+    /// Whether a node is known to lead any Raft group.
+    pub fn leads_any(&self, node: NodeId) -> bool {
+        self.led_counts.borrow().get(&node).is_some_and(|count| *count > 0)
+    }
+
+    /// Whether a node's replica is in the ISR, by its leader's last report.
+    pub fn is_in_sync(&self, group: GroupId, node: NodeId) -> bool {
+        !self.out_of_sync.borrow().contains(&(group, node))
+    }
+
+    /// Replaces the set of out-of-sync replicas.
+    pub fn set_out_of_sync(&self, replicas: BTreeSet<(GroupId, NodeId)>) {
+        *self.out_of_sync.borrow_mut() = replicas;
+    }
+
+    /// Starts to measure how long Raft groups are without a leader.
+    pub(crate) fn set_clock(&self, now: impl Fn() -> Mono + 'static) {
+        self.clock.get_or_init(|| Box::new(now));
     }
 
     /// Waits until something changes.
@@ -61,8 +106,10 @@ impl Leaders {
         let mut known = self.known.borrow_mut();
         for one in news {
             let said = known.entry(one.group).or_default();
+            let before = newest(said);
             said.retain(|(other, _)| *other != witness);
             said.extend((one.epoch > 0).then_some((witness, *one)));
+            self.note_change(one.group, before, newest(said));
             if said.is_empty() {
                 known.remove(&one.group);
             }
@@ -74,6 +121,28 @@ impl Leaders {
         self.changed.notify_all();
     }
 
+    fn note_change(&self, group: GroupId, before: Option<Leadership>, after: Option<Leadership>) {
+        let Some(now) = self.clock.get() else { return };
+        let was_isolated = group == GroupId::METADATA && self.is_unreachable(group);
+        let node_of = |known: Option<Leadership>| Some(known?.leader?.0);
+        let (mut counts, mut leaderless) = (self.led_counts.borrow_mut(), self.leaderless.borrow_mut());
+        if let Some(node) = node_of(before) {
+            counts.entry(node).and_modify(|count| *count -= 1);
+        }
+        if let Some(node) = node_of(after) {
+            *counts.entry(node).or_default() += 1;
+        }
+        if after.is_some_and(|known| known.leader.is_none()) {
+            leaderless.entry(group).or_insert(Leaderless { since: now(), last_leader: node_of(before) });
+        } else {
+            leaderless.remove(&group);
+            if was_isolated {
+                // The other Raft groups could not elect a leader before now either.
+                leaderless.values_mut().for_each(|one| one.since = now());
+            }
+        }
+    }
+
     fn note_own(&self, replica: (GroupId, ShardId), epoch: Option<u32>) {
         let mut own = self.own.borrow_mut();
         let before = match epoch {
@@ -82,4 +151,8 @@ impl Leaders {
         };
         self.own_changes.set(self.own_changes.get() + u64::from(before != epoch));
     }
+}
+
+fn newest(said: &Said) -> Option<Leadership> {
+    said.iter().map(|(_, said)| *said).max_by_key(|said| (said.epoch, said.leader.is_some()))
 }

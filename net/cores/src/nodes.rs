@@ -94,6 +94,8 @@ impl<H: Host> Router<H> {
     ) {
         let nodes = Nodes { me, send: Box::new(send), waiting: RefCell::default() };
         assert!(self.nodes.set(nodes).is_ok(), "a core has one way to other nodes");
+        let host = self.host().clone();
+        self.leaders().set_clock(move || host.now());
     }
 
     /// Whether there are no other nodes to ask.
@@ -196,7 +198,7 @@ impl<H: Host> Router<H> {
         let mut asked = self.try_leader(nodes, group, &request);
         let this = self.clone();
         Box::pin(async move {
-            let until = this.host().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
+            let mut until = this.host().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
             loop {
                 let error = match asked {
                     None => no_leader(),
@@ -207,6 +209,10 @@ impl<H: Host> Router<H> {
                         Heard::Lost { error, .. } => error,
                     },
                 };
+                if this.leaders().is_unreachable(group) {
+                    // The client had better try another node. One short wait keeps a retrying caller from spinning.
+                    until = until.min(this.host().now().plus(AGAIN));
+                }
                 let left = until.since(this.host().now());
                 let may_wait = !(left.is_zero() || this.is_closed() || is_for_now(&request));
                 let Some(nodes) = this.nodes.get().filter(|_| may_wait) else {
@@ -282,7 +288,7 @@ impl<H: Host> Router<H> {
 
 /// Whether another moment, or another leader, will do.
 pub(crate) fn is_passing(error: &Error) -> bool {
-    matches!(error.code, Code::NotReady | Code::NotLeader)
+    matches!(error.code, Code::NotReady | Code::NotLeader | Code::Timeout)
 }
 
 /// Whether doing it twice is the same as doing it once.

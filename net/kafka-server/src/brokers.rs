@@ -3,7 +3,7 @@
 
 use crate::setup::{Broker, Setup};
 use flumen_cores::Leaders;
-use flumen_engine::metadata::{MetadataView, Partition};
+use flumen_engine::metadata::{MetadataView, Partition, ReplicationFactor, Topic};
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
 use flumen_model::{GroupId, NodeId, ShardId};
@@ -34,7 +34,7 @@ impl<'a> Brokers<'a> {
     pub(crate) fn new(setup: &'a Setup, view: &MetadataView, leaders: &'a Leaders) -> Brokers<'a> {
         let all = match setup.listener {
             None => setup.brokers.clone(),
-            Some(listener) => of_cluster(setup, listener, view),
+            Some(listener) => of_cluster(setup, listener, view, leaders),
         };
         Brokers { setup, leaders, all, view: view.clone() }
     }
@@ -80,6 +80,15 @@ impl<'a> Brokers<'a> {
         BrokerId(self.leader_of_state(GroupId::METADATA).map_or(-1, |broker| broker.id))
     }
 
+    /// The broker that Metadata names as the controller. Any node forwards admin requests, so each names itself: the real
+    /// controller may have just died, and librdkafka would wait for it without asking again.
+    pub(crate) fn admin_broker(&self) -> BrokerId {
+        match self.setup.listener.is_none() || self.leaders.is_unreachable(GroupId::METADATA) {
+            true => self.controller(),
+            false => BrokerId(id_of(self.setup.node)),
+        }
+    }
+
     /// Who coordinates the consumer groups.
     pub(crate) fn coordinator(&self) -> Option<&Broker> {
         self.leader_of_state(GroupId::POSITIONS)
@@ -102,12 +111,51 @@ impl<'a> Brokers<'a> {
                 |broker: &BrokerId| moving.before.iter().any(|(node, _)| id_of(*node) == broker.0);
             in_sync.retain(|broker| was_there(broker) || known.is_some_and(|(leader, _)| leader == *broker));
         }
-        let guessed = || in_sync.first().filter(|_| is_guessed).map(|first: &BrokerId| (*first, NO_EPOCH));
-        let (error, (leader, epoch)) = match known.or_else(guessed) {
+        let guess = || match is_guessed {
+            true => in_sync.first().copied(),
+            false => self.unreachable_leader(partition, &in_sync),
+        };
+        let (error, (leader, epoch)) = match known.or_else(|| Some((guess()?, NO_EPOCH))) {
             Some(leader) => (codes::NONE, leader),
             None => (codes::LEADER_NOT_AVAILABLE, (BrokerId(-1), NO_EPOCH)),
         };
+        in_sync.retain(|broker| {
+            *broker == leader || self.leaders.is_in_sync(partition.group, NodeId(broker.0 as u32))
+        });
         Placed { error, leader, epoch, replicas, in_sync, offline }
+    }
+
+    /// The likely leader of a partition that has a majority online, and yet no leader that this node can reach. A client that
+    /// hears "no leader" keeps asking the same node, while a wrong guess is corrected by the broker that it names.
+    fn unreachable_leader(&self, partition: &Partition, online: &[BrokerId]) -> Option<BrokerId> {
+        let leaders = self.leaders;
+        // Without a controller this node does not know which nodes are online.
+        if !leaders.is_unreachable(partition.group) || leaders.is_unreachable(GroupId::METADATA) {
+            return None;
+        }
+        let voters = partition.voters().iter().map(|replica| BrokerId(id_of(replica.node)));
+        let voters_online = voters.filter(|broker| online.contains(broker));
+        if 2 * voters_online.clone().count() <= partition.voters().len() {
+            return None;
+        }
+        let last = leaders.last_leader(partition.group).map(id_of);
+        let others = voters_online.filter(|broker| broker.0 != id_of(self.setup.node));
+        others.min_by_key(|broker| Some(broker.0) != last)
+    }
+
+    /// A partition as Metadata lists it. A topic with replication factor 2 has three copies, but tools compare the list with the
+    /// factor that they asked for: it shows the first two, with the leader in second place if that is the third.
+    pub(crate) fn listed(&self, topic: &Topic, partition: &Partition) -> Placed {
+        let mut placed = self.placed(partition);
+        if topic.replication == ReplicationFactor::Asked(2) {
+            if let Some(at) = placed.replicas.iter().skip(2).position(|broker| *broker == placed.leader) {
+                placed.replicas.swap(1, 2 + at);
+            }
+            placed.replicas.truncate(2);
+            placed.in_sync.retain(|broker| placed.replicas.contains(broker));
+            placed.offline.retain(|broker| placed.replicas.contains(broker));
+        }
+        placed
     }
 
     /// Who leads a group that a client was refused for here; none when nobody else is known to.
@@ -134,8 +182,10 @@ fn id_of(node: NodeId) -> i32 {
 
 /// The nodes that are there and have told where they listen. This one always is: there are clients that never find back from an
 /// answer without brokers.
-fn of_cluster(setup: &Setup, listener: usize, view: &MetadataView) -> Vec<Broker> {
-    let others = view.nodes().iter().filter(|node| node.id != setup.node && !node.away);
+fn of_cluster(setup: &Setup, listener: usize, view: &MetadataView, leaders: &Leaders) -> Vec<Broker> {
+    // A node that the controller cannot reach may still lead partitions, and clients need its address.
+    let others = view.nodes().iter().filter(|node| !node.away || leaders.leads_any(node.id));
+    let others = others.filter(|node| node.id != setup.node);
     let others = others.filter_map(|node| {
         let at = node.addresses.as_ref()?.kafka.get(listener)?;
         Some(Broker { id: id_of(node.id), host: at.host.clone(), port: at.port })

@@ -2,14 +2,58 @@
 //! it; one request always has its turn, however large.
 
 use flumen_io::local::Notify;
+use flumen_kafka::Api;
+use flumen_model::node::limits::{KAFKA_SESSION_BYTES_MAX, Limits};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The memory of one core.
+/// The budgets of one core. They are separate so that requests of one kind, stalled or waiting, hold up no other kind.
+pub(crate) struct Budgets {
+    /// Large Produce requests that are still arriving.
+    arriving: Rc<Budget>,
+    /// Produce requests from their last byte to their response.
+    pub(crate) appends: Rc<Budget>,
+    /// Other large requests until their response. They take several times their size once decoded.
+    requests: Rc<Budget>,
+    /// Metadata responses that are being built.
+    pub(crate) metadata: Rc<Budget>,
+    /// Responses that clients have not read yet.
+    pub(crate) unsent: Rc<Budget>,
+    /// Fetch sessions and share sessions.
+    pub(crate) sessions: Rc<Budget>,
+}
+
+impl Budgets {
+    pub(crate) fn new(limits: &Limits) -> Budgets {
+        let in_flight = limits.in_flight_bytes_per_shard_max;
+        Budgets {
+            arriving: Budget::new(in_flight),
+            appends: Budget::new(in_flight),
+            requests: Budget::new(in_flight / 4),
+            metadata: Budget::new(in_flight / 4),
+            unsent: Budget::new(in_flight.saturating_mul(2)),
+            sessions: Budget::new(KAFKA_SESSION_BYTES_MAX),
+        }
+    }
+
+    /// The budget for receiving a large request.
+    pub(crate) fn to_receive(&self, api: Option<Api>) -> &Rc<Budget> {
+        if api == Some(Api::Produce) { &self.arriving } else { &self.requests }
+    }
+
+    /// Whether a large request waits for the memory to be received in.
+    pub(crate) fn is_receiving_contended(&self) -> bool {
+        self.arriving.is_contended() || self.requests.is_contended()
+    }
+}
+
+/// The memory of one core for one purpose.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes_max: usize,
     taken: Cell<usize>,
+    /// A task waits for memory. Each waiter sets it again after every release.
+    is_contended: Cell<bool>,
     freed: Notify,
 }
 
@@ -21,17 +65,31 @@ pub(crate) struct Share {
 }
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize) -> Rc<Budget> {
-        Rc::new(Budget { bytes_max, taken: Cell::new(0), freed: Notify::new() })
+    fn new(bytes_max: usize) -> Rc<Budget> {
+        Rc::new(Budget {
+            bytes_max,
+            taken: Cell::new(0),
+            is_contended: Cell::new(false),
+            freed: Notify::new(),
+        })
     }
 
     /// Waits until so many bytes are free, or all are.
     pub(crate) async fn take(self: &Rc<Self>, bytes: usize) -> Share {
         while self.taken.get() > 0 && self.taken.get() + bytes > self.bytes_max {
+            self.is_contended.set(true);
             self.freed.notified().await;
         }
         self.taken.set(self.taken.get() + bytes);
         Share { budget: self.clone(), bytes }
+    }
+
+    pub(crate) fn is_contended(&self) -> bool {
+        self.is_contended.get()
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.taken.get() > self.bytes_max
     }
 
     /// Nothing yet, for somebody who does without what he does not get.
@@ -51,11 +109,18 @@ impl Share {
         }
         fits
     }
+
+    /// Counts memory that is in use already, even beyond the budget. A smaller size wakes no waiter.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        self.budget.taken.set(self.budget.taken.get() - self.bytes + bytes);
+        self.bytes = bytes;
+    }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         self.budget.taken.set(self.budget.taken.get() - self.bytes);
+        self.budget.is_contended.set(false);
         self.budget.freed.notify_all();
     }
 }

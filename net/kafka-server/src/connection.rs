@@ -4,7 +4,7 @@
 
 use crate::acceptor::Luggage;
 use crate::brokers::Brokers;
-use crate::budget::Share;
+use crate::budget::{Budget, Share};
 use crate::outgoing::Outgoing;
 use crate::pull::Pull;
 use crate::server::Server;
@@ -23,6 +23,10 @@ use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a client may be silent in the middle of a large request while others wait for that request's memory.
+const STALL_MOST: Duration = Duration::from_secs(1);
 
 /// One connection.
 pub(crate) struct Connection<H: Host> {
@@ -34,6 +38,9 @@ pub(crate) struct Connection<H: Host> {
     /// The client id of its last request.
     pub(crate) client: RefCell<String>,
     outgoing: RefCell<Outgoing>,
+    /// Counts the responses that wait in `outgoing`, and the `writing_bytes`.
+    unsent: RefCell<Share>,
+    writing_bytes: Cell<usize>,
     writable: Notify,
     /// Wakes the reader when answers have left.
     pub(crate) drained: Notify,
@@ -57,14 +64,20 @@ pub(crate) struct Connection<H: Host> {
     pub(crate) answering: Cell<bool>,
     /// Since when a large request is on its way, its memory counted: others may wait for that.
     pub(crate) receiving_since: Cell<Option<Mono>>,
+    /// While it waits for more bytes of that request: since when, and the budget that counts them.
+    pub(crate) awaited: RefCell<Option<(Mono, Rc<Budget>)>>,
+    /// When this core took the connection over.
+    pub(crate) opened: Mono,
 }
 
 impl<H: Host> Connection<H> {
     pub(crate) fn new(server: Rc<Server<H>>, setup: Arc<Setup>, stream: H::Stream, moves: u32) -> Rc<Self> {
-        let active = Cell::new(server.host().now());
+        let opened = server.host().now();
         Rc::new(Connection {
             share_sessions: RefCell::default(),
             share_room: RefCell::new(server.session_room()),
+            unsent: RefCell::new(server.budgets().unsent.share()),
+            writing_bytes: Cell::new(0),
             server,
             setup,
             stream,
@@ -79,10 +92,12 @@ impl<H: Host> Connection<H> {
             was_refused: Cell::new(false),
             silent: Cell::new(0),
             leaving: RefCell::default(),
-            active,
+            active: Cell::new(opened),
             writing_since: Cell::new(None),
             answering: Cell::new(false),
             receiving_since: Cell::new(None),
+            awaited: RefCell::default(),
+            opened,
         })
     }
 
@@ -122,13 +137,23 @@ impl<H: Host> Connection<H> {
     /// Keeps a promise.
     pub(crate) fn answer(&self, slot: u64, answer: Vec<Bytes>) {
         self.outgoing.borrow_mut().keep(slot, answer, None);
+        self.count_unsent();
         self.writable.notify_one();
     }
 
     /// The same for an append that has been durable since then.
     pub(crate) fn answer_append(&self, slot: u64, answer: Vec<Bytes>, durable: Mono) {
         self.outgoing.borrow_mut().keep(slot, answer, Some(durable));
+        self.count_unsent();
         self.writable.notify_one();
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.outgoing.borrow().bytes() + self.writing_bytes.get()
+    }
+
+    fn count_unsent(&self) {
+        self.unsent.borrow_mut().set(self.unsent_bytes());
     }
 
     /// Waits until the client has taken enough of its answers for another request to be read.
@@ -136,8 +161,9 @@ impl<H: Host> Connection<H> {
         let limits = self.shard().limits();
         let has_room = || {
             let outgoing = self.outgoing.borrow();
-            outgoing.open() < limits.requests_in_flight_per_connection_max
+            outgoing.open() + self.silent.get() < limits.requests_in_flight_per_connection_max
                 && outgoing.bytes() < limits.reply_bytes_per_connection_max
+                && (self.unsent_bytes() == 0 || !self.server.budgets().unsent.is_exceeded())
         };
         while !has_room() && !self.is_closed() {
             self.drained.notified().await;
@@ -207,7 +233,10 @@ impl<H: Host> Connection<H> {
         self.writing_since.set(Some(self.server.host().now()));
         let bytes = slices.iter().map(Bytes::len).sum();
         let appends = self.outgoing.borrow_mut().take_appends();
+        self.writing_bytes.set(bytes);
         let (result, emptied) = self.stream.write(slices).await;
+        self.writing_bytes.set(0);
+        self.count_unsent();
         self.writing_since.set(None);
         self.note_active();
         self.drained.notify_all();
@@ -234,6 +263,14 @@ impl<H: Host> Connection<H> {
         let waits_for_us = self.answering.get() || self.outgoing.borrow().open() > 0;
         let silent = ms_since(self.active.get()) > limits.idle_ms_max && !waits_for_us;
         silent || is_long(&self.writing_since) || is_long(&self.receiving_since)
+    }
+
+    /// Whether the client has gone silent in the middle of a request whose memory other requests wait for.
+    pub(crate) fn blocks_others(&self, now: Mono) -> bool {
+        let awaited = self.awaited.borrow();
+        awaited
+            .as_ref()
+            .is_some_and(|(since, budget)| budget.is_contended() && now.since(*since) > STALL_MOST)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

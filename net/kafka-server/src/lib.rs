@@ -8,6 +8,7 @@ mod brokers;
 mod budget;
 mod connection;
 mod handlers;
+mod isolation;
 mod outgoing;
 mod pull;
 mod reader;

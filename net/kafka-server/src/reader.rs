@@ -12,6 +12,8 @@ use std::rc::Rc;
 
 /// The receive buffers of a busy connection have this size; larger requests are counted first.
 const RECEIVE_BYTES: usize = 64 * 1024;
+/// A large request is counted once this much of it has arrived: announcing one takes nothing from other clients.
+const COUNTED_FROM_BYTES: usize = RECEIVE_BYTES / 2;
 /// A read with less room than this is not worth its call.
 const RECEIVE_BYTES_MIN: usize = 4 * 1024;
 /// A request up to this size gets its whole room at once, a larger one a few times what has come.
@@ -62,12 +64,21 @@ impl<H: Host> Connection<H> {
                     }
                 }
                 Frame::Partial { bytes } => {
-                    if bytes > RECEIVE_BYTES && share.is_none() {
-                        share = Some(self.server.budget().take(bytes).await);
+                    let budget = self.server.budgets().to_receive(api_of(&received));
+                    if bytes > RECEIVE_BYTES && received.len() >= COUNTED_FROM_BYTES && share.is_none() {
+                        // A client that reads no responses must not hold the memory while it waits.
+                        self.wait_room().await;
+                        share = Some(budget.take(bytes).await);
                         self.receiving_since.set(Some(self.server.host().now()));
                     }
-                    reserve(&mut received, bytes, usual);
+                    reserve(
+                        &mut received,
+                        if share.is_some() { bytes } else { bytes.min(RECEIVE_BYTES) },
+                        usual,
+                    );
+                    self.awaited.replace(share.as_ref().map(|_| (self.server.host().now(), budget.clone())));
                     let (read, buf) = self.stream.read(std::mem::take(&mut received)).await;
+                    self.awaited.take();
                     received = buf;
                     match read {
                         Ok(Read::Bytes(bytes)) => {
@@ -104,18 +115,25 @@ impl<H: Host> Connection<H> {
         let mut body = frame;
         body.advance(body_at);
         if header.api == Api::Produce {
-            let share = match share {
-                Some(share) => share,
-                // Many small ones that wait for their acks are as large as one.
-                None => self.server.budget().take(body.len()).await,
-            };
-            return self.produce(header, body, share);
+            // Many small ones that wait for their acks are as large as one.
+            let until_acked = self.server.budgets().appends.take(body.len()).await;
+            drop(share);
+            return self.produce(header, body, until_acked);
         }
+        // The members of a large group wait for each other, and the coordinator limits what it keeps of them.
+        let _until_answered = share.filter(|_| header.api != Api::JoinGroup);
         let slot = self.promise();
         let answer: Vec<Bytes> = self.answer_to(header, body.freeze()).await?;
         self.answer(slot, answer);
+        self.close_if_isolated(header.api);
         Ok(())
     }
+}
+
+/// The API of the request that `received` begins with.
+fn api_of(received: &[u8]) -> Option<Api> {
+    let key = received.get(LENGTH_BYTES..)?.first_chunk()?;
+    Api::of_key(i16::from_be_bytes(*key))
 }
 
 /// Makes room for the next read of a request of `bytes` bytes.

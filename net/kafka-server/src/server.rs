@@ -1,7 +1,7 @@
 //! The Kafka connections of one core: taken over from the door, served, watched for silence, ended with the core.
 
 use crate::acceptor::{Arrival, Luggage};
-use crate::budget::{Budget, Share};
+use crate::budget::{Budgets, Share};
 use crate::connection::Connection;
 use crate::session::Session;
 use flumen_cores::Router;
@@ -9,13 +9,14 @@ use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
 use flumen_io::{Host, Stream};
 use flumen_model::Code;
-use flumen_model::node::limits::KAFKA_SESSION_BYTES_MAX;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// How often silent and stuck connections are looked for.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The same while requests wait for memory that stalled requests may hold.
+const SWEEP_CONTENDED_EVERY: Duration = Duration::from_millis(250);
 
 /// Serves one core's connections.
 pub struct Server<H: Host> {
@@ -23,9 +24,8 @@ pub struct Server<H: Host> {
     shard: Rc<Shard<H>>,
     /// Takes a connection to another core.
     pass_on: Box<dyn Fn(usize, Arrival<H::Parts>)>,
-    budget: Rc<Budget>,
-    /// Memory of fetch sessions, and how many there ever were.
-    session_budget: Rc<Budget>,
+    budgets: Budgets,
+    /// How many fetch sessions there ever were.
     sessions: Cell<i32>,
     connections: RefCell<Vec<Weak<Connection<H>>>>,
     closing: Cell<bool>,
@@ -38,13 +38,12 @@ impl<H: Host> Server<H> {
         shard: Rc<Shard<H>>,
         pass_on: impl Fn(usize, Arrival<H::Parts>) + 'static,
     ) -> Rc<Server<H>> {
-        let budget = Budget::new(shard.limits().in_flight_bytes_per_shard_max);
+        let budgets = Budgets::new(shard.limits());
         Rc::new(Server {
             router,
             shard,
             pass_on: Box::new(pass_on),
-            budget,
-            session_budget: Budget::new(KAFKA_SESSION_BYTES_MAX),
+            budgets,
             sessions: Cell::new(0),
             connections: RefCell::default(),
             closing: Cell::new(false),
@@ -63,8 +62,8 @@ impl<H: Host> Server<H> {
         &self.shard
     }
 
-    pub(crate) fn budget(&self) -> &Rc<Budget> {
-        &self.budget
+    pub(crate) fn budgets(&self) -> &Budgets {
+        &self.budgets
     }
 
     /// A number for a new fetch session; never 0, which is none.
@@ -75,7 +74,7 @@ impl<H: Host> Server<H> {
 
     /// No room yet, of that which sessions have.
     pub(crate) fn session_room(&self) -> Share {
-        self.session_budget.share()
+        self.budgets.sessions.share()
     }
 
     /// Finds room for a fetch session. Without room a client goes on naming all that it wants.
@@ -124,10 +123,15 @@ impl<H: Host> Server<H> {
     /// Ends connections that are silent or stuck for too long, until the server closes.
     pub async fn run_sweeper(self: Rc<Self>) {
         while !self.closing.get() {
-            self.host().sleep(SWEEP_EVERY).await;
+            let pause =
+                if self.budgets.is_receiving_contended() { SWEEP_CONTENDED_EVERY } else { SWEEP_EVERY };
+            let due = self.host().now().plus(pause);
+            self.host().sleep(pause).await;
             let now = self.host().now();
+            // After a stall of this core, bytes may have arrived that are not read yet.
+            let is_on_time = now.since(due) < SWEEP_CONTENDED_EVERY;
             self.connections.borrow_mut().retain(|connection| match connection.upgrade() {
-                Some(connection) if connection.is_stale(now) => {
+                Some(connection) if connection.is_stale(now) || (is_on_time && connection.blocks_others(now)) => {
                     tracing::info!(peer = %connection.stream.peer_addr(), "a silent Kafka connection is closed");
                     connection.note_ended(Code::Timeout);
                     connection.abort();

@@ -7,7 +7,8 @@ use flumen_kafka::{CurrentLeader, TopicRef, codes};
 use flumen_model::Offset;
 use std::collections::BTreeMap;
 
-type Key = (TopicRef, i32);
+/// The memory that a topic of a session takes beside its name and its partitions: mostly one node of a B-tree.
+const TOPIC_BYTES: usize = 8 * size_of::<(i32, Part)>();
 
 /// What the answer to a fetch says of one partition.
 #[derive(Clone, Default)]
@@ -40,9 +41,8 @@ pub(crate) struct Session {
     version: i16,
     /// What the next request must say.
     epoch: i32,
-    parts: BTreeMap<Key, Part>,
-    /// Bytes of the topics' names.
-    name_bytes: usize,
+    /// By topic first, so that a name is stored and compared once, however many partitions it has.
+    topics: BTreeMap<TopicRef, BTreeMap<i32, Part>>,
     /// The next place at the end of the line, where those go that are new or have brought records.
     end: u64,
 }
@@ -59,7 +59,7 @@ struct Part {
 impl Session {
     /// Begins with a request that names all that it wants.
     pub(crate) fn begin(id: i32, version: i16, request: &FetchRequest) -> Session {
-        let mut session = Session { id, version, epoch: 1, parts: BTreeMap::new(), name_bytes: 0, end: 0 };
+        let mut session = Session { id, version, epoch: 1, topics: BTreeMap::new(), end: 0 };
         session.change(request);
         session
     }
@@ -70,7 +70,10 @@ impl Session {
 
     /// Memory that it takes, about.
     pub(crate) fn bytes(&self) -> usize {
-        self.parts.len() * size_of::<(Key, Part)>() + self.name_bytes
+        let topics = self.topics.iter();
+        topics
+            .map(|(topic, parts)| TOPIC_BYTES + name_bytes(topic) + parts.len() * size_of::<(i32, Part)>())
+            .sum()
     }
 
     /// Takes the next request. The error is Kafka's.
@@ -93,11 +96,10 @@ impl Session {
     }
 
     fn change(&mut self, request: &FetchRequest) {
-        for asked in &request.topics {
+        for asked in request.topics.iter().filter(|asked| !asked.partitions.is_empty()) {
+            let parts = self.topics.entry(asked.topic.clone()).or_default();
             for part in &asked.partitions {
-                let key = (asked.topic.clone(), part.number);
-                let known = self.parts.entry(key).or_insert_with(|| {
-                    self.name_bytes += name_bytes(&asked.topic);
+                let known = parts.entry(part.number).or_insert_with(|| {
                     self.end += 1;
                     Part { asked: *part, told: None, place: self.end }
                 });
@@ -105,24 +107,23 @@ impl Session {
             }
         }
         for (topic, numbers) in &request.forgotten {
+            let Some(parts) = self.topics.get_mut(topic) else { continue };
             for number in numbers {
-                if self.parts.remove(&(topic.clone(), *number)).is_some() {
-                    self.name_bytes -= name_bytes(topic);
-                }
+                parts.remove(number);
+            }
+            if parts.is_empty() {
+                self.topics.remove(topic);
             }
         }
     }
 
     /// All that is to be read, and the place in the line of each partition.
     pub(crate) fn wanted(&self) -> (Vec<FetchTopic>, Vec<u64>) {
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for ((topic, _), part) in &self.parts {
-            match topics.last_mut() {
-                Some(last) if last.topic == *topic => last.partitions.push(part.asked),
-                _ => topics.push(FetchTopic { topic: topic.clone(), partitions: vec![part.asked] }),
-            }
-        }
-        (topics, self.parts.values().map(|part| part.place).collect())
+        let topics = self.topics.iter().map(|(topic, parts)| FetchTopic {
+            topic: topic.clone(),
+            partitions: parts.values().map(|part| part.asked).collect(),
+        });
+        (topics.collect(), self.topics.values().flat_map(BTreeMap::values).map(|part| part.place).collect())
     }
 
     /// Takes what was found of `topics`, and marks what the client knows already.
@@ -130,21 +131,23 @@ impl Session {
         let mut found = fetched.iter_mut();
         let mut served = Vec::new();
         for asked in topics {
+            let mut parts = self.topics.get_mut(&asked.topic);
             for (part, found) in asked.partitions.iter().zip(&mut found) {
-                let key = (asked.topic.clone(), part.number);
-                let Some(known) = self.parts.get_mut(&key) else { continue };
+                let Some(known) = parts.as_mut().and_then(|parts| parts.get_mut(&part.number)) else {
+                    continue;
+                };
                 let now = (found.error == codes::NONE).then_some((found.high_watermark, found.log_start));
                 found.is_known = found.records.is_empty() && now.is_some() && now == known.told;
                 known.told = now;
                 if !found.records.is_empty() {
-                    served.push((known.place, key));
+                    served.push((known.place, &asked.topic, part.number));
                 }
             }
         }
         // They keep their order: by name, the first ones would be back in front sooner than the others.
-        served.sort_unstable_by_key(|(place, _)| *place);
-        for (_, key) in served {
-            if let Some(known) = self.parts.get_mut(&key) {
+        served.sort_unstable_by_key(|(place, ..)| *place);
+        for (_, topic, number) in served {
+            if let Some(known) = self.topics.get_mut(topic).and_then(|parts| parts.get_mut(&number)) {
                 self.end += 1;
                 known.place = self.end;
             }
@@ -223,6 +226,13 @@ mod tests {
             expected.map(|(name, number, offset)| (name.to_owned(), number, offset))
         );
         assert_eq!(session.bytes(), Session::begin(9, VERSION, &request(&expected, &[])).bytes());
+    }
+
+    #[test]
+    fn a_long_topic_name_is_stored_once_for_all_its_partitions() {
+        let name = "n".repeat(30_000);
+        let wanted: Vec<_> = (0..100).map(|number| (name.as_str(), number, 0)).collect();
+        assert!(Session::begin(9, VERSION, &request(&wanted, &[])).bytes() < 2 * name.len());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
 use flumen_model::{Offset, Result};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::future::{Future, ready};
 use std::rc::Rc;
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl Found {
 #[derive(Default)]
 pub(super) struct Waiting {
     /// The parts that have moved.
-    moved: RefCell<Vec<usize>>,
+    moved: RefCell<BTreeSet<usize>>,
     /// It shall answer with what it has.
     hurried: Cell<bool>,
     wake: Notify,
@@ -92,10 +93,7 @@ impl Waiting {
 
 impl Watcher for Waiting {
     fn moved(&self, key: u64) {
-        let mut moved = self.moved.borrow_mut();
-        if !moved.contains(&(key as usize)) {
-            moved.push(key as usize);
-        }
+        self.moved.borrow_mut().insert(key as usize);
         self.wake.notify_one();
     }
 }
@@ -149,7 +147,7 @@ impl<H: Host> Desk<H> {
         let host = self.shard.host();
         let began = host.now();
         loop {
-            let parts = waiting.moved.take();
+            let parts = Vec::from_iter(waiting.moved.take());
             self.read_parts(found, &parts).await;
             let is_enough = self.is_enough(found);
             let left = began.plus(found.wait()).since(host.now());

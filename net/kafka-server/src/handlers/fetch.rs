@@ -9,16 +9,18 @@ use crate::session::{PartAnswer, Session};
 use bytes::Bytes;
 use flumen_cores::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
 use flumen_io::Host;
-use flumen_kafka::fetch::{FetchReply, FetchRequest, Fetched, InSession};
-use flumen_kafka::{Api, CurrentLeader, Header, codes};
+use flumen_kafka::fetch::{FetchReply, FetchRequest, FetchTopic, Fetched, InSession};
+use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::{Code, Offset, Result, ShardId};
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The longest wait of a fetch.
 pub(super) const WAIT_MS_MAX: i32 = 60_000;
+/// The limit of a response while the core holds too many responses that clients have not read.
+const CONGESTED_BYTES_MAX: usize = 64 * 1024;
 
 /// What is read of each shard, with the places of the parts in the request.
 type Errands = BTreeMap<ShardId, Vec<(usize, FetchPart)>>;
@@ -65,6 +67,7 @@ impl<H: Host> Connection<H> {
     /// Begins, goes on with or ends the connection's session, as the request says. In a session that goes on all that
     /// it reads takes the place of what the request names.
     fn enter_session(&self, version: i16, mut request: FetchRequest) -> std::result::Result<Wanted, i16> {
+        drop_repeats(&mut request.topics);
         let mut kept = self.session.borrow_mut();
         match (request.session, kept.take()) {
             (InSession::No, _) => Ok(Wanted { request, session: 0, line: Vec::new() }),
@@ -128,7 +131,10 @@ impl<H: Host> Connection<H> {
         let mends = [Code::OffsetOutOfRange.kafka(), codes::NOT_LEADER_OR_FOLLOWER];
         let is_urgent = !was_refused && fetched.iter().any(|part| mends.contains(&part.error));
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
-        let bytes_max = bytes_max.min(self.shard().limits().reply_bytes_per_connection_max);
+        let mut bytes_max = bytes_max.min(self.shard().limits().reply_bytes_per_connection_max);
+        if self.server.budgets().unsent.is_exceeded() {
+            bytes_max = bytes_max.min(CONGESTED_BYTES_MAX);
+        }
         // Clients that take no larger answers count all of its bytes. Counted in steps: what was read ahead for one share is
         // read again for a smaller one, and each request names a few partitions more or less.
         let heads_bytes = request.heads_bytes().next_multiple_of((bytes_max / 256).max(1));
@@ -171,6 +177,17 @@ impl<H: Host> Connection<H> {
                 PartAnswer::refused(code_on(Api::Fetch, &error))
             }
         }
+    }
+}
+
+/// Keeps only the last entry of a partition that a request names more than once, as Kafka does.
+fn drop_repeats(topics: &mut [FetchTopic]) {
+    let mut seen: BTreeMap<&TopicRef, BTreeSet<i32>> = BTreeMap::new();
+    for FetchTopic { topic, partitions } in topics.iter_mut().rev() {
+        let numbers = seen.entry(topic).or_default();
+        partitions.reverse();
+        partitions.retain(|part| numbers.insert(part.number));
+        partitions.reverse();
     }
 }
 

@@ -21,6 +21,7 @@ use flumen_kafka::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicN
 use flumen_kafka::{Api, TopicRef, codes};
 use flumen_model::node::topic::{check_name, check_not_reserved};
 use flumen_model::{Code, TopicId};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -32,8 +33,13 @@ const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 /// So many are described before others have a turn on this core.
 const PARTITIONS_AT_ONCE: usize = 500;
+/// The memory that a topic or a partition takes in a response before that is encoded.
+const ENTRY_BYTES: usize = 256;
 /// Partitions in one answer of `DescribeTopicPartitions`, Kafka's default.
 const PAGE_PARTITIONS_MAX: i32 = 2000;
+
+/// A topic that a request names, or the entry that refuses it.
+type Lookup = Result<Arc<Topic>, MetadataResponseTopic>;
 
 impl<H: Host> Connection<H> {
     pub(super) async fn metadata(
@@ -42,26 +48,22 @@ impl<H: Host> Connection<H> {
         version: i16,
     ) -> MetadataResponse {
         let with_operations = request.include_topic_authorized_operations;
-        let mut create = request.allow_auto_topic_creation && self.setup.config.auto_create_topics;
+        let create = request.allow_auto_topic_creation && self.setup.config.auto_create_topics;
         // An empty list asked for everything before there was a null.
         let wanted = request.topics.filter(|topics| version > 0 || !topics.is_empty());
-        let mut found = Vec::new();
-        match wanted {
-            None => found.extend(self.view().topics().cloned().map(Ok)),
-            Some(wanted) => {
-                for asked in wanted {
-                    let topic = self.find(&asked, create).await;
-                    // Without a controller each would wait for one.
-                    create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
-                    found.push(topic.map_err(|code| refused(asked, code, version)));
-                }
-            }
-        }
+        let found = match wanted {
+            None => self.view().topics().cloned().map(Ok).collect(),
+            Some(wanted) => self.find_all(wanted, create, version).await,
+        };
+        let entries = |topic: &Lookup| 1 + topic.as_ref().map_or(0, |topic| topic.partitions.len());
+        let bytes = found.iter().map(entries).sum::<usize>() * ENTRY_BYTES;
+        // Responses are built in turns with other tasks: without a limit, all of them would be in memory at once.
+        let _memory = self.server.budgets().metadata.take(bytes).await;
         // One picture of the brokers for all: no leader is named that is not among them.
         let known = self.brokers();
         let (mut topics, mut partitions) = (Vec::with_capacity(found.len()), 0);
         for topic in found {
-            partitions += topic.as_ref().map_or(0, |topic| topic.partitions.len());
+            partitions += entries(&topic);
             topics.push(
                 topic.map_or_else(|refused| refused, |topic| describe(&known, &topic, with_operations)),
             );
@@ -84,9 +86,35 @@ impl<H: Host> Connection<H> {
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(text(self.setup.cluster.as_str())))
-            .with_controller_id(known.controller())
+            .with_controller_id(known.admin_broker())
             .with_topics(topics)
             .with_cluster_authorized_operations(operations)
+    }
+
+    /// The topics that a request names, each once.
+    async fn find_all(
+        &self,
+        wanted: Vec<MetadataRequestTopic>,
+        mut create: bool,
+        version: i16,
+    ) -> Vec<Lookup> {
+        let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        for (count, asked) in (1..).zip(wanted) {
+            if count % PARTITIONS_AT_ONCE == 0 {
+                self.server.host().yield_now().await;
+            }
+            if !named.insert((name_asked(&asked).cloned(), asked.topic_id)) {
+                continue;
+            }
+            let topic = self.find(&asked, create).await;
+            // Without a controller each would wait for one.
+            create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
+            // A topic may be named once by name and once by id.
+            if topic.as_ref().map_or(true, |topic| described.insert(topic.id)) {
+                found.push(topic.map_err(|code| refused(asked, code, version)));
+            }
+        }
+        found
     }
 
     /// The topic that is asked for by name or id, created when that is allowed.
@@ -150,7 +178,8 @@ impl<H: Host> Connection<H> {
             if from_topic.as_ref() != Some(&name) {
                 from = 0;
             }
-            if room == 0 {
+            // Unknown topics have no partitions, and fill a page too.
+            if room == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
                 response.next_cursor = Some(Cursor::default().with_topic_name(name));
                 break;
             }
@@ -193,7 +222,7 @@ fn refused(asked: MetadataRequestTopic, code: i16, version: i16) -> MetadataResp
 
 fn describe(brokers: &Brokers<'_>, topic: &Topic, with_operations: bool) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
-        let placed = brokers.placed(partition);
+        let placed = brokers.listed(topic, partition);
         MetadataResponsePartition::default()
             .with_error_code(placed.error)
             .with_partition_index(partition.number.0 as i32)
@@ -217,7 +246,7 @@ fn page_of(
     room: usize,
 ) -> Vec<DescribeTopicPartitionsResponsePartition> {
     let described = topic.partitions.iter().skip(from).take(room).map(|partition| {
-        let placed = brokers.placed(partition);
+        let placed = brokers.listed(topic, partition);
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(placed.error)
             .with_partition_index(partition.number.0 as i32)

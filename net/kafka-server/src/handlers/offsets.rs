@@ -1,8 +1,8 @@
 //! Offsets by time, of the ends of a log, and of the ends of its leaders' epochs.
 
-use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
+use crate::{Coded, code_on};
 use flumen_cores::{EpochEnds, OffsetsByTime};
 use flumen_io::Host;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -11,6 +11,8 @@ use flumen_kafka::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use flumen_kafka::{Api, codes};
+use flumen_model::{GroupId, ShardId};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The start of what is stored here, which without tiered storage is the log's (KIP-405).
@@ -23,6 +25,20 @@ const LATEST: i64 = -1;
 const LATEST_TIERED: i64 = -5;
 /// The version from which clients know that a leader may have no end yet.
 const ENDLESS_FROM: i16 = 5;
+/// How often one request may name a partition. Each lookup may read from disk; Kafka refuses the second one.
+const LOOKUPS_MAX: usize = 16;
+
+/// The lookups of one request, counted by partition.
+#[derive(Default)]
+struct Lookups(BTreeMap<GroupId, usize>);
+
+impl Lookups {
+    fn admit(&mut self, (shard, group): (ShardId, GroupId)) -> Coded<(ShardId, GroupId)> {
+        let count = self.0.entry(group).or_default();
+        *count += 1;
+        if *count <= LOOKUPS_MAX { Ok((shard, group)) } else { Err(codes::INVALID_REQUEST) }
+    }
+}
 
 impl<H: Host> Connection<H> {
     pub(super) async fn list_offsets(
@@ -30,7 +46,7 @@ impl<H: Host> Connection<H> {
         request: ListOffsetsRequest,
         version: i16,
     ) -> ListOffsetsResponse {
-        let (mut asked, mut times) = (Vec::new(), Vec::new());
+        let (mut asked, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -39,7 +55,7 @@ impl<H: Host> Connection<H> {
                     .with_partition_index(part.partition_index)
                     .with_timestamp(-1)
                     .with_offset(-1);
-                match self.place(&topic.name, part.partition_index) {
+                match self.place(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
                     Ok(_) if !is_time(part.timestamp, version) => {
                         answer.error_code = codes::UNSUPPORTED_VERSION;
                     }
@@ -82,13 +98,13 @@ impl<H: Host> Connection<H> {
         request: OffsetForLeaderEpochRequest,
         _version: i16,
     ) -> OffsetForLeaderEpochResponse {
-        let mut asked = Vec::new();
+        let (mut asked, mut lookups) = (Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
                 let mut answer = EpochEndOffset::default().with_partition(part.partition);
-                match self.place(&topic.topic, part.partition) {
+                match self.place(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
                     Ok((shard, group)) => {
                         // A negative one is later than any: there never was such a leader.
                         let epoch = part.leader_epoch as u32;

@@ -21,6 +21,8 @@ use std::rc::Rc;
 
 /// The version from which a producer may compress with zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
+/// The memory that a partition of a request takes beside its batch, until the response is written.
+const ENTRY_BYTES: usize = 256;
 const ELSEWHERE: &str = "this node has no replica of the partition: refresh the metadata";
 
 /// The answer as it fills: topics with their partitions.
@@ -38,10 +40,12 @@ impl<H: Host> Connection<H> {
     ///
     /// # Errors
     /// A request that cannot be read.
-    pub(crate) fn produce(self: &Rc<Self>, header: Header, body: BytesMut, share: Share) -> Result<()> {
+    pub(crate) fn produce(self: &Rc<Self>, header: Header, body: BytesMut, mut share: Share) -> Result<()> {
         let since = self.server.host().now();
         let bytes = body.len();
         let request = ProduceRequest::read(header, body)?;
+        let entries: usize = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
+        share.set(bytes + entries * ENTRY_BYTES);
         let acks = match request.acks {
             0 => Ok(Acks::None),
             1 => Ok(Acks::Leader),

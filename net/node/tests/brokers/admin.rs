@@ -15,7 +15,7 @@ const INVALID_REPLICATION_FACTOR: i16 = 38;
 fn a_topic_has_as_many_replicas_as_it_is_asked_for_and_the_cluster_says_where() {
     on_three(5, |three| async move {
         let controller = three.controller().await;
-        for (wanted, given) in [(1, 1), (2, 3), (3, 3), (-1, 3)] {
+        for (wanted, given) in [(1, 1), (2, 2), (3, 3), (-1, 3)] {
             let named = format!("of_{wanted}");
             assert_eq!(three.create(controller, topic(&named, 2, wanted, &[])).await, (0, String::new()));
             let told = three.client(controller).await.topic(&named).await;

@@ -5,7 +5,12 @@
 mod common;
 
 mod admin;
+mod appends;
+mod bounds;
+mod cut_off;
 mod failover;
+mod lease;
+mod offsets;
 mod producer;
 mod reader;
 mod refusals;

@@ -91,8 +91,8 @@ impl Producer {
             let part = &answer.responses[0].partition_responses[0];
             match part.error_code {
                 0 => assert_eq!(part.base_offset, number as i64, "a batch has the place that it got first"),
-                // NOT_LEADER_OR_FOLLOWER and UNKNOWN_TOPIC_OR_PARTITION: clients send again.
-                3 | 6 => return,
+                // UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER and REQUEST_TIMED_OUT: clients send again.
+                3 | 6 | 7 => return,
                 error => panic!("batch {number} is refused for good with {error}: {:?}", part.error_message),
             }
             self.acked.set(number + 1);

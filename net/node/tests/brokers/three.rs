@@ -4,11 +4,12 @@ use crate::common::kafka::{KafkaClient, listening, name, text};
 use crate::common::{MemHost, Seen, config};
 use flumen_io::Host;
 use flumen_io::local::timeout;
-use flumen_io::mem::{ClusterMachine, MemCluster, MemProcess};
+use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
 use flumen_kafka::Api;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::*;
 use flumen_model::NodeId;
+use flumen_model::node::limits::Limits;
 use flumen_node::simulated::mains;
 use flumen_node::{Address, ClusterConfig, Handle, Names, NodeConfig, Secret};
 use std::cell::RefCell;
@@ -37,6 +38,8 @@ struct Node {
 /// The nodes are numbered from 1, as brokers are.
 pub struct Three {
     pub host: MemHost,
+    cluster: MemCluster,
+    limits: Limits,
     nodes: [Node; 3],
 }
 
@@ -52,12 +55,22 @@ impl Names for Numbers {
 
 /// Runs a client beside a cluster whose nodes have all started and know each other.
 pub fn on_three<F: Future<Output = ()> + 'static>(seed: u64, client: impl FnOnce(Rc<Three>) -> F + 'static) {
+    on_three_with(seed, Limits::simulation(), client);
+}
+
+/// As [`on_three`], with other limits.
+pub fn on_three_with<F: Future<Output = ()> + 'static>(
+    seed: u64,
+    limits: Limits,
+    client: impl FnOnce(Rc<Three>) -> F + 'static,
+) {
     let cluster = MemCluster::new();
+    let network = cluster.clone();
     let machines = [1, 2, 3].map(|id| cluster.machine(&format!("node {id}"), [10, 0, 0, id].into()));
     let script = move |host: MemHost| async move {
         let nodes =
             machines.map(|machine| Node { machine, process: RefCell::default(), seen: RefCell::default() });
-        let three = Rc::new(Three { host, nodes });
+        let three = Rc::new(Three { host, cluster: network, limits, nodes });
         (1..=3).for_each(|id| three.start(id));
         for id in 1..=3 {
             three.wait("knows all three", async || three.told(id, &[]).await?.is_whole().then_some(())).await;
@@ -120,6 +133,7 @@ impl Three {
             native: node.machine.address(NATIVE),
             kafka: Some(listening(node.machine.address(KAFKA), 6)),
             cluster: Some(cluster),
+            limits: self.limits.clone(),
             ..config(CORES as u16)
         };
         let seen = Arc::new(Seen::default());
@@ -132,6 +146,26 @@ impl Three {
     /// As `kill -9` does.
     pub fn kill(&self, id: i32) {
         self.node(id).process.take().expect("it runs").kill();
+    }
+
+    /// As `SIGSTOP` does, until `duration` is over.
+    pub async fn pause(&self, ids: &[i32], duration: Duration) {
+        let each = |act: fn(&MemProcess)| {
+            ids.iter().for_each(|id| act(self.node(*id).process.borrow().as_ref().expect("it runs")));
+        };
+        each(MemProcess::pause);
+        self.host.sleep(duration).await;
+        each(MemProcess::resume);
+    }
+
+    /// Drops all packets between two nodes.
+    pub fn cut(&self, a: i32, b: i32) {
+        self.cluster.set_links(&self.node(a).machine, &self.node(b).machine, Link::CUT);
+    }
+
+    /// Cuts a node off from its peers. Clients still reach it.
+    pub fn isolate(&self, id: i32) {
+        others(id).into_iter().for_each(|other| self.cut(id, other));
     }
 
     /// The nodes that run.
@@ -216,10 +250,19 @@ impl Three {
 
     pub async fn controller(&self) -> i32 {
         self.wait("there is a controller", async || {
-            let told = self.told(self.alive()[0], &[]).await?;
-            (told.controller > 0).then_some(told.controller)
+            let client = self.connect(self.alive()[0]).await?;
+            let request = DescribeClusterRequest::default().with_endpoint_type(1);
+            let cluster: DescribeClusterResponse = client.try_ask(Api::DescribeCluster, 1, &request).await?;
+            Some(cluster.controller_id.0).filter(|id| *id > 0)
         })
         .await
+    }
+
+    /// The error code and the broker that a node returns for the coordinator of a consumer group.
+    pub async fn coordinator(&self, id: i32) -> (i16, i32) {
+        let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("billing")]);
+        let found: FindCoordinatorResponse = self.client(id).await.ask(Api::FindCoordinator, &request).await;
+        (found.coordinators[0].error_code, found.coordinators[0].node_id.0)
     }
 
     /// Who leads a topic's first partition, as somebody says who is there.
@@ -235,6 +278,11 @@ impl Three {
         })
         .await
     }
+}
+
+/// The two other nodes.
+pub fn others(id: i32) -> [i32; 2] {
+    [1 + id % 3, 1 + (id + 1) % 3]
 }
 
 /// A topic as it is asked for.

@@ -1,17 +1,9 @@
 //! What clients are told of brokers, leaders, controller and coordinator.
 
-use crate::common::kafka::text;
-use crate::three::{FAILOVER_MOST, SECOND, Three, on_three, topic};
+use crate::three::{FAILOVER_MOST, SECOND, on_three, others, topic};
 use flumen_io::Host;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
-
-/// Code and broker that a node gives for the coordinator of a group.
-async fn coordinator(three: &Three, id: i32) -> (i16, i32) {
-    let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("billing")]);
-    let found: FindCoordinatorResponse = three.client(id).await.ask(Api::FindCoordinator, &request).await;
-    (found.coordinators[0].error_code, found.coordinators[0].node_id.0)
-}
 
 #[test]
 fn each_node_tells_the_same_brokers_and_leaders_and_these_are_spread() {
@@ -24,7 +16,8 @@ fn each_node_tells_the_same_brokers_and_leaders_and_these_are_spread() {
             let led = told.leaders().iter().filter(|leader| **leader == id).count();
             assert_eq!(led, 2, "broker {id}: {:?}", told.partitions);
             assert!(told.partitions.iter().all(|(_, _, epoch)| *epoch > 0), "{:?}", told.partitions);
-            assert_eq!(three.told(id, &["orders"]).await.unwrap(), told);
+            let own = three.told(id, &["orders"]).await.unwrap();
+            assert_eq!((&own.brokers, &own.partitions), (&told.brokers, &told.partitions));
 
             let cluster: DescribeClusterResponse = three
                 .client(id)
@@ -35,11 +28,11 @@ fn each_node_tells_the_same_brokers_and_leaders_and_these_are_spread() {
                 cluster.brokers.iter().map(|one| (one.broker_id.0, format!("{}:{}", &*one.host, one.port)));
             assert_eq!(
                 (brokers.collect::<Vec<_>>(), cluster.controller_id.0),
-                (told.brokers.clone(), told.controller)
+                (told.brokers.clone(), three.controller().await)
             );
-            assert_eq!(coordinator(&three, id).await, coordinator(&three, 1).await);
+            assert_eq!(three.coordinator(id).await, three.coordinator(1).await);
         }
-        let (code, coordinator) = coordinator(&three, 1).await;
+        let (code, coordinator) = three.coordinator(1).await;
         assert!(code == 0 && (1..=3).contains(&coordinator), "{coordinator}");
     });
 }
@@ -50,12 +43,12 @@ fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_agai
         three.make(topic("orders", 3, 3, &[])).await;
         let before = three.told(1, &["orders"]).await.unwrap();
         [2, 3].into_iter().for_each(|id| three.kill(id));
-        three.host.sleep(FAILOVER_MOST).await;
+        three.host.sleep(2 * FAILOVER_MOST).await;
         let told = three.told(1, &["orders"]).await.unwrap();
         assert!(told.brokers.contains(&before.brokers[0]), "{:?}", told.brokers);
         assert_eq!(told.partitions, [(codes::LEADER_NOT_AVAILABLE, -1, -1); 3]);
         assert_eq!(told.controller, -1);
-        assert_eq!(coordinator(&three, 1).await, (codes::COORDINATOR_NOT_AVAILABLE, -1));
+        assert_eq!(three.coordinator(1).await, (codes::COORDINATOR_NOT_AVAILABLE, -1));
         let groups: ListGroupsResponse =
             three.client(1).await.ask(Api::ListGroups, &ListGroupsRequest::default()).await;
         assert_ne!(groups.error_code, 0, "no answer looks as if there were no groups");
@@ -69,5 +62,51 @@ fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_agai
             assert!(epochs.into_iter().all(|(before, after)| before.2 < after.2), "{before:?} {after:?}");
         }
         assert!(three.host.now().since(began) < 10 * SECOND);
+    });
+}
+
+#[test]
+fn no_survivor_sends_admin_clients_to_a_dead_controller() {
+    on_three(8, |three| async move {
+        let dead = three.controller().await;
+        three.kill(dead);
+        // librdkafka asks once, as soon as its connection breaks, and then waits for the broker that was named.
+        for id in others(dead) {
+            let named = three.told(id, &[]).await.unwrap().controller;
+            assert!(three.alive().contains(&named), "node {id} names {named}");
+        }
+        let named = three.told(others(dead)[0], &[]).await.unwrap().controller;
+        let create = async || (three.create(named, topic("after", 1, -1, &[])).await.0 == 0).then_some(());
+        three.wait("the named broker creates topics", create).await;
+    });
+}
+
+#[test]
+fn a_topic_with_replication_factor_two_lists_two_replicas_and_always_the_leader() {
+    on_three(9, |three| async move {
+        three.make(topic("pairs", 6, 2, &[])).await;
+        let check = async |id| {
+            let client = three.client(id).await;
+            let response = client.topic("pairs").await;
+            let request = DescribeTopicPartitionsRequest::default();
+            let described: DescribeTopicPartitionsResponse =
+                client.ask(Api::DescribeTopicPartitions, &request).await;
+            for (part, same) in response.topics[0].partitions.iter().zip(&described.topics[0].partitions) {
+                assert_eq!(part.replica_nodes.len(), 2, "{part:?}");
+                assert!(part.isr_nodes.contains(&part.leader_id), "{part:?}");
+                let mut subsets = part.isr_nodes.iter().chain(&part.offline_replicas);
+                assert!(subsets.all(|broker| part.replica_nodes.contains(broker)), "{part:?}");
+                assert_eq!(part.replica_nodes, same.replica_nodes);
+            }
+        };
+        check(1).await;
+        // After these failovers some partition is led by its third copy.
+        for dead in [1, 2] {
+            three.kill(dead);
+            three.host.sleep(2 * FAILOVER_MOST).await;
+            check(3).await;
+            three.start(dead);
+            three.host.sleep(SECOND).await;
+        }
     });
 }

@@ -1,0 +1,47 @@
+//! Redirection of clients away from a node that is cut off from its peers. Kafka's clients retry on a connection that they
+//! have, and the protocol has no error for "ask another broker". So the node responds with what it knows, and then closes the
+//! connection. It still serves the partitions that it leads.
+
+use crate::connection::Connection;
+use flumen_io::{Host, Stream};
+use flumen_kafka::Api;
+use flumen_model::GroupId;
+use std::time::Duration;
+
+/// A newer connection stays open. Clients send Metadata first, and could otherwise never reach the partitions that are led here.
+const GRACE: Duration = Duration::from_millis(500);
+
+impl<H: Host> Connection<H> {
+    /// Closes the connection after a request that another node may be able to serve better.
+    pub(crate) fn close_if_isolated(&self, api: Api) {
+        let is_isolated = source_of(api).is_some_and(|group| self.router().leaders().is_unreachable(group));
+        if is_isolated && self.server.host().now().since(self.opened) > GRACE {
+            let (peer, api) = (self.stream.peer_addr(), api.row().name);
+            tracing::debug!(%peer, api, "closed a Kafka connection: this node reaches no majority");
+            self.close();
+        }
+    }
+}
+
+/// The internal Raft group whose leader a current response depends on.
+fn source_of(api: Api) -> Option<GroupId> {
+    match api {
+        Api::ApiVersions
+        | Api::Produce
+        | Api::Fetch
+        | Api::ListOffsets
+        | Api::OffsetForLeaderEpoch
+        | Api::ShareFetch
+        | Api::ShareAcknowledge => None,
+        Api::FindCoordinator
+        | Api::JoinGroup
+        | Api::SyncGroup
+        | Api::Heartbeat
+        | Api::LeaveGroup
+        | Api::ConsumerGroupHeartbeat
+        | Api::ShareGroupHeartbeat
+        | Api::OffsetCommit
+        | Api::OffsetFetch => Some(GroupId::POSITIONS),
+        _ => Some(GroupId::METADATA),
+    }
+}
