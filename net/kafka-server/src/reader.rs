@@ -115,10 +115,7 @@ impl<H: Host> Connection<H> {
         let mut body = frame;
         body.advance(body_at);
         if header.api == Api::Produce {
-            // Many small ones that wait for their acks are as large as one.
-            let until_acked = self.server.budgets().appends.take(body.len()).await;
-            drop(share);
-            return self.produce(header, body, until_acked);
+            return self.produce(header, body, share).await;
         }
         // The members of a large group wait for each other, and the coordinator limits what it keeps of them.
         let _until_answered = share.filter(|_| header.api != Api::JoinGroup);

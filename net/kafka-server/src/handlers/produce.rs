@@ -36,23 +36,31 @@ struct Load {
 }
 
 impl<H: Host> Connection<H> {
-    /// Hands in the batches of a request. When this returns their order is fixed.
+    /// Hands in the batches of a request. When this returns their order is fixed. `received` counts a large request's memory
+    /// until then.
     ///
     /// # Errors
     /// A request that cannot be read.
-    pub(crate) fn produce(self: &Rc<Self>, header: Header, body: BytesMut, mut share: Share) -> Result<()> {
+    pub(crate) async fn produce(
+        self: &Rc<Self>,
+        header: Header,
+        body: BytesMut,
+        received: Option<Share>,
+    ) -> Result<()> {
         let since = self.server.host().now();
         let bytes = body.len();
         let request = ProduceRequest::read(header, body)?;
         let entries: usize = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-        share.set(bytes + entries * ENTRY_BYTES);
         let acks = match request.acks {
             0 => Ok(Acks::None),
             1 => Ok(Acks::Leader),
             -1 => Ok(Acks::Quorum),
             other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks are 0, 1 or -1, not {other}"))),
         };
-        let (mut answer, loads) = self.sort(header.version, request, acks.as_ref().err());
+        let (mut answer, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
+        // Taken only now, so that a batch that is slow to validate holds up no other append.
+        let share = self.server.budgets().appends.take(bytes + entries * ENTRY_BYTES).await;
+        drop(received);
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
             // Whoever waits for nothing saves nothing by a shorter way.
@@ -121,7 +129,7 @@ impl<H: Host> Connection<H> {
     }
 
     /// Sorts batches by shard. What is refused already stands in the answer; `all` refuses everything.
-    fn sort(
+    async fn sort(
         &self,
         version: i16,
         request: ProduceRequest,
@@ -141,7 +149,8 @@ impl<H: Host> Connection<H> {
                 });
                 let taken = match (all, here) {
                     (Some(refused), _) => Err(refused.clone()),
-                    (None, here) => here.and_then(|to| prepare(version, &mut records).map(|()| to)),
+                    (None, Ok(to)) => self.prepare(version, to.1, &mut records).await.map(|()| to),
+                    (None, refused) => refused,
                 };
                 parts.push(match taken {
                     Err(refused) => Produced { number, ..refused },
@@ -157,22 +166,27 @@ impl<H: Host> Connection<H> {
         }
         (answer, loads)
     }
-}
 
-/// What this protocol asks of a batch beside what the log does, which judges everything else. The base offset is the
-/// client's own count, which some begin elsewhere than at 0; no checksum covers it.
-fn prepare(version: i16, records: &mut [u8]) -> std::result::Result<(), Produced> {
-    let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
-    if batch.is_transactional() {
-        let message = "transactions are not spoken here: use a producer without transactional.id";
-        return Err(refusal(codes::INVALID_RECORD, message.to_owned()));
+    /// What this protocol asks of a batch beside what the log does, which judges everything else. The base offset is the
+    /// client's own count, which some begin elsewhere than at 0; no checksum covers it.
+    async fn prepare(
+        &self,
+        version: i16,
+        group: GroupId,
+        records: &mut [u8],
+    ) -> std::result::Result<(), Produced> {
+        let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
+        if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
+            let message =
+                format!("zstd needs Produce {ZSTD_FROM} or later: use a newer client or another codec");
+            return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
+        }
+        flumen_model::batch::assign(records, Offset(0), 0);
+        self.router().validate_batch(self.shard(), group, records).await.map_err(|error| {
+            self.figures().refused(&error);
+            produced(0, Err(error))
+        })
     }
-    if batch.compression() == Compression::Zstd && version < ZSTD_FROM {
-        let message = format!("zstd needs Produce {ZSTD_FROM} or later: use a newer client or another codec");
-        return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
-    }
-    flumen_model::batch::assign(records, Offset(0), 0);
-    Ok(())
 }
 
 fn refusal(error: i16, message: String) -> Produced {
