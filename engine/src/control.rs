@@ -10,6 +10,7 @@ use crate::groups::Desk;
 use crate::metadata::{Command, Init, Metadata, MetadataView, Outcome};
 use crate::oneshot::Taker;
 use crate::positions::{self, Positions};
+use crate::retention::RetentionCoordinator;
 use crate::shard::Shard;
 use crate::state_group::{StateGroup, StateMachine};
 use bytes::Bytes;
@@ -129,6 +130,7 @@ pub struct Control<H: Host> {
     /// The producer ids that are ours to give: next and end. Nobody else gets them, whoever leads.
     producers: Cell<(i64, i64)>,
     readers: features::Readers,
+    retention: RefCell<Option<RetentionCoordinator>>,
 }
 
 impl<H: Host> Control<H> {
@@ -151,6 +153,7 @@ impl<H: Host> Control<H> {
             wishes: LocalQueue::unbounded(),
             producers: Cell::new((0, 0)),
             readers: features::Readers::default(),
+            retention: RefCell::default(),
         }
     }
 
@@ -169,6 +172,19 @@ impl<H: Host> Control<H> {
     /// The metadata as far as they are applied here.
     pub fn view(&self) -> MetadataView {
         self.metadata.with(Metadata::view)
+    }
+
+    /// Installs the node's retention coordinator, once its stored state is loaded.
+    pub fn set_retention_coordinator(&self, coordinator: RetentionCoordinator) {
+        *self.retention.borrow_mut() = Some(coordinator);
+    }
+
+    /// Accesses the retention coordinator; `None` while the node is starting.
+    pub fn with_retention_coordinator<T>(
+        &self,
+        access: impl FnOnce(&mut RetentionCoordinator) -> T,
+    ) -> Option<T> {
+        self.retention.borrow_mut().as_mut().map(access)
     }
 
     /// Ends all waits, with the node.

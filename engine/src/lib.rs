@@ -14,6 +14,7 @@ pub mod oneshot;
 pub mod partition;
 mod recent;
 mod replicated;
+pub mod retention;
 pub mod shard;
 pub mod state_group;
 pub mod table;
@@ -26,5 +27,6 @@ pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
 pub use replicated::{Answer, Peers, Records, Sources};
 pub use shard::{
-    Appetite, Behind, Dead, Inspected, Shard, ShardConfig, ShardStanding, Taken, batch_bytes_max, inspect,
+    Appetite, Behind, Dead, HoldReason, Inspected, RetentionStatus, Shard, ShardConfig, ShardStanding, Taken,
+    batch_bytes_max, inspect,
 };

@@ -6,17 +6,20 @@ mod clock;
 mod epoch;
 mod fill;
 mod follow;
+mod future_timestamps;
 mod hand_over;
 mod housekeeping;
 mod install;
 mod large;
 mod lend;
 mod members;
+mod min_insync;
 mod packed;
 mod prefer;
 mod read;
 mod renew;
 mod replicate;
+mod retention;
 mod retire;
 mod room;
 mod scrub;
@@ -30,6 +33,8 @@ use clock::Timed;
 use install::Copies;
 pub use lend::{Appetite, Taken};
 use members::Way;
+use retention::RetentionState;
+pub use retention::{HoldReason, RetentionStatus};
 use room::Room;
 pub use sharing::Dead;
 use sharing::Tended;
@@ -53,7 +58,7 @@ use flumen_log::segment::SegmentDamage;
 use flumen_log::{GroupLog, LogEvents, Pieces, RollLimits, ShardLog};
 use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId, TopicId};
 use flumen_replication::{Entry, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,6 +137,7 @@ pub struct Shard<H: Host> {
     /// Partitions that are queues at work.
     tended: Tended,
     room: Room,
+    retention: RetentionState,
     /// The largest batch that this directory's journal takes.
     batch_bytes_max: usize,
 }
@@ -267,7 +273,7 @@ impl<H: Host> Shard<H> {
         }
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
-        let now = UnixMillis(self.host.wall_ms());
+        let now = self.timestamp();
         let full = self.log.is_full();
         if partition.produce(batch, now, &self.limits, full, |batch| self.share(batch), ack)? {
             self.mark(&*partition);

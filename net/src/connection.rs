@@ -34,6 +34,8 @@ pub(crate) struct Connection<H: Host> {
     pub(crate) stream: H::Stream,
     /// Of the protocol, as both sides have agreed.
     pub(crate) version: u16,
+    /// The client id from its hello.
+    pub(crate) client_id: String,
     /// The feature bits that both sides support.
     pub(crate) features: Cell<u64>,
     outgoing: RefCell<Outgoing>,
@@ -75,6 +77,7 @@ impl<H: Host> Connection<H> {
         router: Rc<Router<H>>,
         stream: H::Stream,
         version: u16,
+        client_id: String,
     ) -> Rc<Connection<H>> {
         let (now, line) = (shard.host().now(), shard.host().entropy());
         Rc::new(Connection {
@@ -82,6 +85,7 @@ impl<H: Host> Connection<H> {
             router,
             stream,
             version,
+            client_id,
             features: Cell::new(0),
             outgoing: RefCell::default(),
             subscriptions: RefCell::default(),

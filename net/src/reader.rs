@@ -135,6 +135,8 @@ impl<H: Host> Connection<H> {
 
     /// Validates a batch. If that has to wait, the appends before it go to the journal meanwhile.
     async fn validate(&self, group: GroupId, batch: &[u8]) -> Result<()> {
+        self.shard
+            .warn_of_future_timestamp(group, batch, || (self.client_id.clone(), self.stream.peer_addr()));
         let flush = async {
             self.shard.flush();
             std::future::pending().await

@@ -78,7 +78,13 @@ impl<H: Host> Server<H> {
 
     fn serve(self: &Rc<Self>, stream: H::Stream, correlation: u32, hello: &HelloRequest, unread: BytesMut) {
         let (version, features) = hello.negotiate().expect("the acceptor has negotiated before");
-        let connection = Connection::new(self.shard.clone(), self.router.clone(), stream, version);
+        let connection = Connection::new(
+            self.shard.clone(),
+            self.router.clone(),
+            stream,
+            version,
+            hello.client_id.clone(),
+        );
         if self.closing.get() {
             self.open.fetch_sub(1, Ordering::Relaxed);
             connection.abort();

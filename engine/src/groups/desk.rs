@@ -16,7 +16,7 @@ use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{Host, Mono};
 use flumen_model::node::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
-use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
+use flumen_model::{Code, Error, Result, TopicId};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -289,7 +289,7 @@ impl<H: Host> Shard<H> {
     }
 
     pub(crate) fn moment(&self) -> Now {
-        Now { mono: self.host.now(), wall: UnixMillis(self.host.wall_ms()) }
+        Now { mono: self.host.now(), wall: self.timestamp() }
     }
 
     pub(super) fn bounds(&self) -> Bounds {

@@ -11,7 +11,7 @@ use crate::shard::Shard;
 use crate::state_group::{StateGroup, StateMachine};
 use flumen_io::Host;
 use flumen_io::local::{select2, timeout};
-use flumen_model::{Code, Error, Result};
+use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_replication::Term;
 use std::rc::Rc;
 use std::time::Duration;
@@ -132,8 +132,8 @@ impl<H: Host> Shard<H> {
 
     /// Forgets groups that nobody has used for so long, and what groups have committed in topics that they read no more.
     async fn expire_groups(&self, control: &Control<H>, uptime: Duration) {
+        let Some((now, retention_ms)) = self.offsets_expiry() else { return };
         // Nobody could use a group while its node was off, or lay in a backup.
-        let retention_ms = self.limits.group_retention_ms;
         let unused_ms =
             if uptime < Duration::from_millis(retention_ms / GRACE_PART) { u64::MAX } else { retention_ms };
         let all = control.positions.with(Positions::clone);
@@ -144,7 +144,7 @@ impl<H: Host> Shard<H> {
                 looked = 0;
                 self.host.yield_now().await;
             }
-            for command in self.expired(control, name, unused_ms) {
+            for command in self.expired(control, name, now, unused_ms) {
                 tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
                 // Whatever is refused now is found again next time.
                 drop(self.propose_position(&command));
@@ -153,8 +153,13 @@ impl<H: Host> Shard<H> {
     }
 
     /// What is to be forgotten of a group as it is now.
-    fn expired(&self, control: &Control<H>, name: &SubscriptionName, unused_ms: u64) -> Vec<Command> {
-        let now = self.moment().wall;
+    fn expired(
+        &self,
+        control: &Control<H>,
+        name: &SubscriptionName,
+        now: UnixMillis,
+        unused_ms: u64,
+    ) -> Vec<Command> {
         if control.desk.is_busy(name) {
             return Vec::new();
         }

@@ -2,6 +2,7 @@
 
 use super::follow::birth_point;
 use super::install::Copies;
+use super::retention::RetentionState;
 use super::room::Room;
 use super::sharing::Tended;
 use super::watch::Watch;
@@ -207,6 +208,7 @@ impl<H: Host> Shard<H> {
             ended: Cell::new(false),
             figures: Figures::default(),
             tended: Tended::default(),
+            retention: RetentionState::default(),
             room: Room::default(),
             batch_bytes_max,
         };

@@ -106,6 +106,7 @@ impl<H: Host> Shard<H> {
     /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
     fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<GroupId>, fresh: &mut Vec<Birth>) {
         let settings = Rc::new(self.settings_of(topic));
+        self.warn_of_capped_min_insync(topic, &settings);
         for partition in &topic.partitions {
             let Some(replica) = partition.at((self.node, self.id)) else {
                 continue;

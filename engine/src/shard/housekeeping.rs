@@ -1,23 +1,18 @@
-//! What a shard does beside appends: its long-running tasks, retention, the watch over free space. Each step is
+//! What a shard does beside appends: its long-running tasks and the watch over free space. Each step is
 //! small and yields; none is on the way of an ack.
 
 use super::Shard;
-use crate::partition::move_log_start_command;
 use crate::replicated::is_alone;
 use flumen_io::Host;
 use flumen_log::segment::Repaired;
 use flumen_log::{GroupLog, LogEvents};
-use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId, UnixMillis};
+use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often retention looks at every partition.
-const RETENTION_EVERY: Duration = Duration::from_secs(5);
 /// How often the free space is looked at.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
-/// Partitions that retention looks at before it yields.
-const RETENTION_SLICE: usize = 64;
 
 impl<H: Host> Shard<H> {
     /// Starts the shard's tasks. A failed write or flush goes to `failed`, once: nothing more is acked by this
@@ -41,7 +36,7 @@ impl<H: Host> Shard<H> {
         let shard = self.clone();
         drop(self.host.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
-        drop(self.host.spawn(async move { shard.retain().await }));
+        drop(self.host.spawn(async move { shard.run_retention().await }));
         let shard = self.clone();
         drop(self.host.spawn(async move { shard.run_clock().await }));
         let shard = self.clone();
@@ -75,42 +70,6 @@ impl<H: Host> Shard<H> {
                 _ => {}
             }
             self.host.sleep(SPACE_EVERY).await;
-        }
-    }
-
-    async fn retain(&self) {
-        while !self.closing.get() {
-            self.host.sleep(RETENTION_EVERY).await;
-            self.retain_once().await;
-        }
-    }
-
-    /// Moves the log start of every partition that holds more or older records than its topic keeps. Before the first view
-    /// nobody knows how much that is: the other shards may take long to recover.
-    pub async fn retain_once(&self) {
-        if !self.has_view.get() {
-            return;
-        }
-        for some in self.partitions().chunks(RETENTION_SLICE) {
-            for partition in some {
-                self.tend_if_shared(partition);
-                // A damaged one is read-only: its operator decides, and may want what is there.
-                let log = partition.damaged().is_none().then_some(&partition.log);
-                let Some(segments) = log.and_then(|log| log.segments()) else { continue };
-                let settings = partition.settings();
-                let now = UnixMillis(self.host.wall_ms());
-                // A queue that is full refuses more, and drops nothing.
-                let bytes_max = settings.retention_bytes().filter(|_| !settings.is_queue());
-                let expired = segments.expired(now, settings.retention_ms(), bytes_max);
-                if let Some(to) = expired.filter(|to| *to > partition.log_start())
-                    && partition.propose_command(move_log_start_command(to)).is_ok()
-                {
-                    tracing::info!(group = partition.group().0, to = to.0, "retention moves the log start");
-                    self.mark(&**partition);
-                }
-            }
-            self.flush();
-            self.host.yield_now().await;
         }
     }
 

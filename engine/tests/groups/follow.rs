@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use flumen_engine::metadata::{
     Command, CreateTopic, Init, Member, Metadata, Outcome, ReplicationFactor, Topic,
 };
+use flumen_engine::retention::{ClusterTime, Retention, RetentionPolicy};
 use flumen_engine::{Acks, Shard, ShardConfig};
 use flumen_io::Host;
 use flumen_io::mem::{MemHost, MemMachine, MemWorld};
@@ -123,6 +124,12 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
         let shard = open(&host).await;
         shard.follow(view).await.unwrap();
         shard.clean_up().await;
+        let defaults = Retention::of(&TopicSettings::default());
+        shard.set_retention_policy(RetentionPolicy {
+            defaults,
+            time: ClusterTime::Local,
+            ..Default::default()
+        });
         shard.retain_once().await;
         shard.follow(older.0.view()).await.unwrap();
         host.sleep(Duration::from_secs(1)).await;

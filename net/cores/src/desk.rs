@@ -4,6 +4,7 @@
 
 mod ahead;
 mod append;
+mod defaults;
 mod fetch;
 mod gaps;
 mod inquiries;

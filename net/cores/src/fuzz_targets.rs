@@ -23,7 +23,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyAnswer)> {
         Append Fetch Hurry OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers HandOver Describe
         GroupImage MissingRecords Take SettleLent LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        TakeShared SettleShared CountShared ResetShared Survey Elect Seize Leaderships Order Reassign NoteReader
+        TakeShared SettleShared CountShared ResetShared Survey Elect Seize Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
     }
 }
 

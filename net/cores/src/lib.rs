@@ -30,9 +30,9 @@ pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 pub use queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
-    DeleteTopic, Describe, Described, DiskBytes, EpochEnds, Fetch, FetchPart, FetchedPart, GroupImage,
-    GrowTopic, HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
-    Producers, Request,
+    DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,
+    GroupImage, GrowTopic, HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router};
 pub use share::{CountShared, ResetShared, SettleShared, ShareWish, SharedRecords, TakeShared};

@@ -155,6 +155,8 @@ kinds! {
     23 Elect;
     24 Seize;
     25 Leaderships;
+    27 EpochsAt;
+    28 ExchangeDefaults;
     32 CreateTopic;
     33 GrowTopic;
     34 AlterTopic;

@@ -11,6 +11,7 @@ use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeSh
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
+use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, Records, groups};
 use flumen_io::{Host, Mono};
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
@@ -224,6 +225,11 @@ pub trait Request: Into<AnyRequest> + 'static {
     fn take(answer: AnyAnswer) -> Self::Answer;
 }
 
+/// Asks for the leader epoch of the batch that holds each offset, or the current epoch at the log end. The answer is `None`
+/// where there is no such batch.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct EpochsAt(pub Vec<(GroupId, Offset)>);
+
 macro_rules! requests {
     ($($name:ident($request:ty) -> $answer:ty, by $serve:ident;)*) => {
         /// Any request, to carry to its shard.
@@ -262,6 +268,8 @@ macro_rules! requests {
                 type Answer = $answer;
 
                 fn serve<H: Host>(self, desk: Rc<Desk<H>>) -> impl Future<Output = Result<$answer>> + 'static {
+                    // Reads that rely on a leader's lease must see it aged.
+                    desk.shard().notice_pause();
                     desk.$serve(self)
                 }
 
@@ -303,6 +311,9 @@ requests! {
     Elect(Elect) -> Vec<Result<()>>, by elect;
     Seize(Seize) -> (), by seize;
     Leaderships(Leaderships) -> LedThere, by leaderships;
+    EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;
+    // Of shard 0 of any node.
+    ExchangeDefaults(DefaultsRequest) -> DefaultsResponse, by exchange_defaults;
     // Of the controller.
     Order(Order) -> Progress, by order;
     Reassign(Reassign) -> Vec<Result<()>>, by reassign;

@@ -8,6 +8,7 @@ use crate::membership::{Membership, carry_wishes};
 use crate::peers::PeerSide;
 use crate::queues::run_queues;
 use crate::report::report_if_wanted;
+use crate::retention::RetentionTask;
 use crate::stalls::Stalls;
 use crate::word::{Lines, Word};
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
@@ -110,6 +111,7 @@ async fn serve<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, lines
     lines.say_to_others(|| Word::Open(Box::new(superblock.clone())));
     let stalls = Rc::new(Stalls::open(host, common, &superblock, router, lines, membership.peers()).await?);
     let control = stalls.control().clone();
+    let retention = RetentionTask::load(common, &control, router, lines, found.is_new).await;
     let wishes = control.control_or_refuse()?.wishes().clone();
     drop(host.spawn(carry_wishes(host.clone(), router.clone(), wishes)));
     control.control_or_refuse()?.connect(inboxes(host, &superblock, &stalls, router, lines));
@@ -132,6 +134,7 @@ async fn serve<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, lines
         );
         acceptor.only_for_recovery(beginning).await?;
     }
+    drop(host.spawn(retention.run()));
     drop(host.spawn(run_queues(host.clone(), router.clone(), control.clone(), common.handle.clone())));
     let doors = open_doors(host, common, &superblock, &control, lines).await?;
     let kafka = doors.as_ref().map(Doors::addresses).unwrap_or_default();

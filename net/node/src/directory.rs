@@ -21,6 +21,8 @@ const OURS: [&str; 5] = ["shard-", "super.", "lock", "device-profile.", label::U
 pub struct Found {
     /// What it says about itself.
     pub superblock: Superblock,
+    /// It was formatted by this start.
+    pub is_new: bool,
     /// Keeps every other node out.
     pub lock: Lock,
 }
@@ -114,13 +116,15 @@ pub(crate) async fn open_taken<H: Host>(
     let data = &config.data;
     let entries = host.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
     label::refuse_unfinished(data, &names_of(entries))?;
-    let mut superblock = match Superblock::load(host, &config.data).await? {
+    let existing = Superblock::load(host, &config.data).await?;
+    let is_new = existing.is_none();
+    let mut superblock = match existing {
         Some(superblock) => superblock,
         None if config.require_existing => return Err(no_node(&config.data, true)),
         None => format(host, config, String::new(), progress).await?,
     };
     label::restore(host, data, &mut superblock).await?;
-    Ok(Found { superblock, lock })
+    Ok(Found { superblock, is_new, lock })
 }
 
 /// Why a node that must be there is not started: its mount may still come, a formatting that was cut off is not gone on

@@ -17,6 +17,7 @@ mod queues;
 pub mod repair;
 mod replace;
 mod report;
+mod retention;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 mod stalls;

@@ -96,6 +96,9 @@ impl<H: Host> Stalls<H> {
     pub(crate) fn take(&self, word: Word<H::Parts>) {
         match word {
             Word::Follow(shard, follow) => drop(self.stalls[&shard].inbox.try_push(follow)),
+            Word::Retention(policy) => {
+                self.stalls.values().for_each(|stall| stall.shard.set_retention_policy((*policy).clone()));
+            }
             Word::Serve(shard, handoff) => {
                 if self.stalls[&shard].incoming.try_push(handoff).is_err() {
                     self.open.fetch_sub(1, Ordering::Relaxed);

@@ -2,6 +2,7 @@
 //! and serve, and hears what came of it. Connections move from core to core. It never leaves the node.
 
 use flumen_engine::control::{Follow, Report};
+use flumen_engine::retention::RetentionPolicy;
 use flumen_io::Host;
 use flumen_kafka_server::Arrival;
 use flumen_log::superblock::Superblock;
@@ -19,6 +20,8 @@ pub(crate) enum Word<P> {
     Open(Box<Superblock>),
     /// News of the metadata for one of your shards.
     Follow(ShardId, Follow),
+    /// The retention policy for all of your shards.
+    Retention(Box<RetentionPolicy>),
     /// A connection for one of your shards.
     Serve(ShardId, Handoff<P>),
     /// A Kafka client's connection.

@@ -153,7 +153,11 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
         |_| {},
         |host| async move {
             let client = Client::connect(&host).await;
-            client.create("plain", &[]).await;
+            client.create("plain", &[("message.timestamp.after.max.ms", "3600000")]).await;
+            client.create("default", &[]).await;
+            let first_release =
+                [("message.timestamp.after.max.ms", "-1"), ("segment.index.bytes", "4294967296")];
+            client.create("unbounded", &first_release).await;
             client.create("recent", &[("message.timestamp.before.max.ms", "3600000")]).await;
             client.create("stamped", &[("message.timestamp.type", "LogAppendTime")]).await;
             let now = host.wall_ms();
@@ -173,6 +177,8 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
                     ("recent", now - HOUR_MS + 60_000),
                     ("recent", -1),
                     ("stamped", now * 1000),
+                    ("default", now * 1000),
+                    ("unbounded", now * 1000),
                 ] {
                     assert_eq!(client.sent(topic, &one(time)).await.0, 0, "{topic} {time}");
                 }

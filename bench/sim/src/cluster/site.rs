@@ -35,8 +35,7 @@ pub(super) struct Site {
     /// From 0.
     pub(super) number: usize,
     pub(super) machine: ClusterMachine,
-    cores: usize,
-    nodes: usize,
+    config: NodeConfig,
     host: MemHost,
     running: RefCell<Running>,
     /// It is a part of the cluster, or shall become one.
@@ -149,17 +148,29 @@ pub(super) fn config(number: usize, nodes: usize, cores: usize) -> NodeConfig {
     }
 }
 
-fn start(machine: &ClusterMachine, number: usize, nodes: usize, cores: usize) -> Running {
+/// The configuration of a node in a plan. Where the cluster keeps its three nodes, one of them has a default that would delete
+/// every record at once.
+fn planned_config(number: usize, plan: &ClusterPlan) -> NodeConfig {
+    let mut config = config(number, plan.first_nodes(), plan.cores);
+    if number == 1 && plan.changes.is_empty() {
+        config.topic_defaults.set("retention.ms", "1").expect("a valid setting");
+    }
+    config
+}
+
+fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
+    let cores = usize::from(config.shards);
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(cores)));
-    let process = machine
-        .start(|machine| mains(machine, cores, config(number, nodes, cores), seen.clone(), handle.clone()));
+    let process =
+        machine.start(|machine| mains(machine, cores, config.clone(), seen.clone(), handle.clone()));
     Running { process, handle, seen }
 }
 
 impl Site {
     /// Starts the node for the first time, unless it is to join later.
     pub(super) fn new(host: &MemHost, machine: ClusterMachine, number: usize, plan: &ClusterPlan) -> Site {
-        let running = RefCell::new(start(&machine, number, plan.first_nodes(), plan.cores));
+        let config = planned_config(number, plan);
+        let running = RefCell::new(start(&machine, &config));
         let is_used = Cell::new(number < plan.first_nodes());
         if !is_used.get() {
             running.borrow().process.kill();
@@ -167,8 +178,7 @@ impl Site {
         Site {
             number,
             machine,
-            cores: plan.cores,
-            nodes: plan.first_nodes(),
+            config,
             is_used,
             host: host.clone(),
             running,
@@ -320,7 +330,7 @@ impl Site {
                 self.host.sleep(Duration::from_millis(10)).await;
             }
             scene.say(|| format!("node {node} is started again"));
-            *self.running.borrow_mut() = start(&self.machine, self.number, self.nodes, self.cores);
+            *self.running.borrow_mut() = start(&self.machine, &self.config);
             self.set_silent(false);
             self.began_at.set(self.host.now().0);
         }
@@ -336,7 +346,7 @@ impl Site {
         const BEATS: usize = 20;
         let handle = self.running.borrow().handle.clone();
         handle.want_reports();
-        let mut reports: Vec<Option<CoreReport>> = vec![None; self.cores];
+        let mut reports: Vec<Option<CoreReport>> = vec![None; self.config.shards.into()];
         for _ in 0..BEATS {
             self.host.sleep(Duration::from_millis(10)).await;
             for (core, report) in reports.iter_mut().enumerate() {

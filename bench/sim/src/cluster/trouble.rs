@@ -230,7 +230,7 @@ impl Trouble {
                 site.change_faults(|faults| faults.disk.rot = Pace::default());
             }
             Kind::WallClock => {
-                machine.world().set_wall_clock(self.wall_error_ms(), i64::from(self.degree) * 100);
+                machine.world().set_wall_clock(self.wall_error_ms(site.number), i64::from(self.degree) * 100);
                 scene.host.sleep(lasts).await;
                 machine.world().set_wall_clock(0, 0);
             }
@@ -260,9 +260,10 @@ impl Trouble {
 }
 
 impl Trouble {
-    /// At most 50 minutes: records of a time that is an hour off are refused.
-    fn wall_error_ms(&self) -> i64 {
-        (i64::from(self.degree) - 500) * 6_000
+    /// Up to 50 minutes; on the first node up to 50 days, which is beyond every topic's retention. A majority of such clocks
+    /// would be right to delete.
+    fn wall_error_ms(&self, node: usize) -> i64 {
+        (i64::from(self.degree) - 500) * 6_000 * if node == 0 { 24 * 60 } else { 1 }
     }
 }
 
@@ -298,7 +299,7 @@ impl fmt::Display for Told<'_> {
                 write!(
                     f,
                     "the wall clock of node {at} is wrong by {} ms for {lasts:?}",
-                    trouble.wall_error_ms()
+                    trouble.wall_error_ms(self.1)
                 )
             }
             Kind::Jitter => write!(f, "node {at} is late with everything now and then for {lasts:?}"),

@@ -108,15 +108,9 @@ fn config(plan: &Plan) -> NodeConfig {
         cluster: None,
         shards: plan.shards,
         limits: plan.limits(),
-        topic_defaults: any_time(),
+        topic_defaults: TopicSettings::default(),
         version: "simulated",
     }
-}
-
-/// Producers go by a clock that jumps by hours.
-fn any_time() -> TopicSettings {
-    let day = [("message.timestamp.after.max.ms", "86400000")];
-    TopicSettings::default().altered(day).expect("a topic has this setting")
 }
 
 /// Lives it.

@@ -10,6 +10,7 @@ mod cache;
 mod cut;
 mod delete;
 mod entry;
+mod expiry;
 mod files;
 mod gate;
 mod index_file;

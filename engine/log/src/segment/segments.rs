@@ -322,40 +322,6 @@ impl<H: Host> Segments<H> {
         Offset(self.inner().lost.skip(offset.0))
     }
 
-    /// The log start that retention asks for: whole segments whose records are all older than `retention_ms`,
-    /// and the oldest ones while the rest still has `retention_bytes`. The active segment only goes when time
-    /// says that everything is expired; then the next batch begins a new one. Records without timestamps never
-    /// expire by time. `None` when nothing is to go.
-    pub fn expired(
-        &self,
-        now: UnixMillis,
-        retention_ms: Option<u64>,
-        retention_bytes: Option<u64>,
-    ) -> Option<Offset> {
-        let stored = self.stored_bytes();
-        let inner = self.inner();
-        let is_old = |max_timestamp: i64| {
-            let age_ms = u64::try_from(now.0.saturating_sub(max_timestamp)).unwrap_or(0);
-            max_timestamp >= 0 && retention_ms.is_some_and(|retention_ms| age_ms > retention_ms)
-        };
-        let by_time = inner.sealed.iter().take_while(|segment| is_old(segment.max_timestamp)).count();
-        let active = inner.active.iter().map(|active| active.max_timestamp);
-        let mut rest = active.chain(inner.cache.pending().map(|batch| batch.max_timestamp));
-        if by_time == inner.sealed.len() && stored > 0 && rest.all(is_old) {
-            return Some(Offset(inner.end_offset));
-        }
-        let mut left = stored;
-        let mut by_size = 0;
-        for segment in &inner.sealed {
-            left -= segment.bytes;
-            if retention_bytes.is_none_or(|retention_bytes| left < retention_bytes) {
-                break;
-            }
-            by_size += 1;
-        }
-        by_time.max(by_size).checked_sub(1).map(|last| Offset(inner.sealed[last].end_offset))
-    }
-
     /// Ends all writing, for a partition that is about to be deleted: waits for what is under way; from then on
     /// spreads, syncs and trims do nothing. Then its directory may go.
     pub async fn retire(&self) {

@@ -15,9 +15,11 @@ use flumen_model::batch::BatchView;
 use flumen_model::node::limits::CHUNK_BYTES;
 use flumen_model::{Offset, Result, UnixMillis};
 use std::cell::Cell;
-use untold::may_reach;
+use untold::may_match;
 
 type Found = Option<(Offset, UnixMillis)>;
+/// Whether a batch, chunk or segment with this largest timestamp is searched for.
+type Matches<'a> = &'a dyn Fn(i64) -> bool;
 
 impl<H: Host> Segments<H> {
     /// The first batch that reaches past `from` and has a record of time `timestamp` or later: its first offset
@@ -32,10 +34,34 @@ impl<H: Host> Segments<H> {
         from: Offset,
         timestamp: UnixMillis,
     ) -> Result<Found> {
+        self.find_batch(host, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
+    }
+
+    /// As [`Segments::offset_for_time`], but a batch without a timestamp is a match too, since it never expires.
+    ///
+    /// # Errors
+    /// `Corrupt` when the index or a batch header is corrupt.
+    pub async fn first_unexpired(
+        &self,
+        host: &H,
+        budget: &ReadBudget,
+        from: Offset,
+        cutoff: UnixMillis,
+    ) -> Result<Found> {
+        self.find_batch(host, budget, from, &|max_timestamp| !(0..cutoff.0).contains(&max_timestamp)).await
+    }
+
+    async fn find_batch(
+        &self,
+        host: &H,
+        budget: &ReadBudget,
+        from: Offset,
+        matches: Matches<'_>,
+    ) -> Result<Found> {
         let mut next = from;
         let mut mended = false;
-        while let Some(view) = self.view_for_time(next, timestamp) {
-            let found = match self.time_in_view(host, budget, &view, from, timestamp).await {
+        while let Some(view) = self.view_for_time(next, matches) {
+            let found = match self.time_in_view(host, budget, &view, from, matches).await {
                 Ok(found) => found,
                 // A segment that was trimmed meanwhile has nothing to say.
                 Err(_) if self.inner().floor >= view.end_offset() => None,
@@ -56,19 +82,19 @@ impl<H: Host> Segments<H> {
         }
         let inner = self.inner();
         let mut pending = inner.cache.pending();
-        let found = pending.find(|batch| batch.last_offset >= from.0 && batch.max_timestamp >= timestamp.0);
+        let found = pending.find(|batch| batch.last_offset >= from.0 && matches(batch.max_timestamp));
         Ok(found.map(|batch| (Offset(batch.base_offset).max(from), UnixMillis(batch.max_timestamp))))
     }
 
     /// The first segment that reaches past an offset and to a time.
-    fn view_for_time(&self, from: Offset, timestamp: UnixMillis) -> Option<View> {
+    fn view_for_time(&self, from: Offset, matches: Matches<'_>) -> Option<View> {
         let inner = self.inner();
         let first = inner.sealed.partition_point(|segment| segment.end_offset <= from.0);
         let sealed = inner.sealed[first..].iter().copied().map(View::Sealed);
         let active = inner.active.iter().cloned().map(View::Active);
         sealed
             .chain(active)
-            .find(|view| view.end_offset() > from.0 && may_reach(view.max_timestamp(), timestamp.0))
+            .find(|view| view.end_offset() > from.0 && may_match(view.max_timestamp(), matches))
     }
 
     async fn time_in_view(
@@ -77,13 +103,13 @@ impl<H: Host> Segments<H> {
         budget: &ReadBudget,
         view: &View,
         from: Offset,
-        timestamp: UnixMillis,
+        matches: Matches<'_>,
     ) -> Checked<Found> {
         for chunk in 0..view.entry_count() {
             let entry = self.entry(host, view, chunk).await?;
             let last = view.base_offset() + u64::from(entry.last_offset());
-            if entry.batches() > 0 && may_reach(entry.max_timestamp(), timestamp.0) && last >= from.0 {
-                let found = self.time_in_chunk(host, budget, view, chunk, &entry, from, timestamp).await?;
+            if entry.batches() > 0 && may_match(entry.max_timestamp(), matches) && last >= from.0 {
+                let found = self.time_in_chunk(host, budget, view, chunk, &entry, from, matches).await?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -101,7 +127,7 @@ impl<H: Host> Segments<H> {
         chunk: u32,
         entry: &IndexEntry,
         from: Offset,
-        timestamp: UnixMillis,
+        matches: Matches<'_>,
     ) -> Checked<Found> {
         let first = view.base_offset() + u64::from(entry.first_offset());
         // Behind what was given up nothing begins in the same chunk.
@@ -119,7 +145,7 @@ impl<H: Host> Segments<H> {
                 return Verdict::Stop;
             }
             next.set(batch.next_offset().0);
-            if batch.last_offset() < from || batch.max_timestamp() < timestamp {
+            if batch.last_offset() < from || !matches(batch.max_timestamp().0) {
                 return Verdict::Skip;
             }
             found = Some((batch.base_offset().max(from), batch.max_timestamp()));

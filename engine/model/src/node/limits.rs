@@ -6,12 +6,14 @@ mod formats;
 mod groups;
 mod nodes;
 mod peers;
+mod retention;
 mod strangers;
 
 pub use formats::*;
 pub use groups::*;
 pub use nodes::*;
 pub use peers::*;
+pub use retention::*;
 pub use strangers::*;
 
 /// The largest journal of a shard: positions in each of its files take 32 bits.
@@ -106,6 +108,8 @@ pub struct Limits {
     pub group_first_delay_ms: u64,
     /// A group without members is forgotten after this long; Kafka's `offsets.retention.minutes`.
     pub group_retention_ms: u64,
+    /// Deletion by age spares a record for this long after its append, or for `retention.ms` if that is shorter.
+    pub retention_grace_ms: u64,
     /// So often a node of a cluster reads all that it has stored, to find rot; 0 never.
     pub scrub_every_ms: u64,
     /// A shard fetches no more than this in a second of the records that its replicas lack: what is written now goes first.
@@ -164,6 +168,7 @@ impl Limits {
             group_session_ms_max: 1_800_000,
             group_first_delay_ms: 3_000,
             group_retention_ms: 7 * 24 * 3_600_000,
+            retention_grace_ms: 5 * 60_000,
             scrub_every_ms: 7 * 24 * 3_600_000,
             fill_bytes_per_second: 64 << 20,
             moving_bytes_max: 4 << 30,
@@ -217,6 +222,7 @@ impl Limits {
             group_members_max: 8,
             group_session_ms_min: 100,
             group_first_delay_ms: 50,
+            retention_grace_ms: 0,
             scrub_every_ms: 2_000,
             moving_bytes_max: 4 << 20,
             replace_after_ms: 5_000,

@@ -132,6 +132,16 @@ impl TopicSettings {
         u64::try_from(self.value(Key::RetentionBytes, None)).ok()
     }
 
+    /// Whether `retention.ms` is set.
+    pub fn names_retention_ms(&self) -> bool {
+        self.set[Key::RetentionMs as usize].is_some()
+    }
+
+    /// Whether `retention.bytes` is set.
+    pub fn names_retention_bytes(&self) -> bool {
+        self.set[Key::RetentionBytes as usize].is_some()
+    }
+
     /// A segment rolls at this size; `segment.bytes`.
     pub fn segment_bytes(&self, limits: &Limits) -> u64 {
         self.value(Key::SegmentBytes, Some(limits)) as u64
@@ -168,7 +178,7 @@ impl TopicSettings {
         }
     }
 
-    /// How far ahead of the node's clock a producer's time may be; `message.timestamp.after.max.ms`, an hour unless set.
+    /// How far ahead of the node's clock a producer's time may be; `message.timestamp.after.max.ms`, unlimited unless set.
     pub fn timestamp_after_ms_max(&self) -> u64 {
         u64::try_from(self.value(Key::TimestampAfterMaxMs, None)).unwrap_or(u64::MAX)
     }

@@ -3,8 +3,8 @@
 use super::Desk;
 use crate::request::{
     AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, DiskBytes,
-    EpochEnds, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, Producers,
+    EpochEnds, EpochsAt, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords,
+    NewProducer, OffsetsByTime, Producers,
 };
 use bytes::Bytes;
 use flumen_engine::metadata::Command;
@@ -34,6 +34,11 @@ impl<H: Host> Desk<H> {
             Ok((found.offset, found.timestamp))
         })
         .await
+    }
+
+    pub(crate) async fn epochs_at(self: Rc<Self>, ask: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
+        each(ask.0, async |(group, offset)| self.shard.epoch_at(&self.partition(group, None)?, offset).await)
+            .await
     }
 
     pub(crate) async fn epoch_ends(

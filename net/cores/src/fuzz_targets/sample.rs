@@ -7,8 +7,8 @@ use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
-    Described, DiskBytes, EpochEnds, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
-    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
+    Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic,
+    HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
@@ -23,6 +23,7 @@ use flumen_engine::groups::{
 use flumen_engine::metadata::Command;
 use flumen_engine::positions::{Entry, Position};
 use flumen_engine::producers::{KeptBatch, ProducerState};
+use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
@@ -112,9 +113,14 @@ tuples! { (A B) (A B C) }
 wrappers! {
     GroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
-    Elect Seize Leaderships Reassign
+    EpochsAt Elect Seize Leaderships Reassign
 }
 structs! {
+    DefaultsRequest { announcement digest }
+    DefaultsResponse { time announcements holds }
+    Announcement { node version retention offsets_retention_ms grace_ms settings }
+    Retention { ms bytes }
+    Hold { previous next_partition until }
     Ticket { node core number }
     Records { runs end }
     LedThere { version partitions }

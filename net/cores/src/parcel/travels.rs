@@ -7,7 +7,7 @@ use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
-    Described, DiskBytes, EpochEnds, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
+    Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
@@ -20,6 +20,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
+use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::shares::Lent;
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
@@ -76,7 +77,9 @@ archived! {
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     Survey, Elect, Seize, Leaderships, Order, Reassign, NoteReader,
+    DefaultsRequest, EpochsAt,
     // Answers.
+    DefaultsResponse, Vec<Result<Option<u32>>>,
     Vec<Holding>, LedThere, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,

@@ -257,6 +257,9 @@ fn limits() -> Vec<Key> {
         key!("limits" "offsets_retention_ms", Duration, limits.group_retention_ms,
             "What a consumer group has committed is kept for this long after its last member went, or after its last \
              commit when it never had members; Kafka's offsets.retention.minutes."),
+        key!("limits" "retention_grace_ms", Duration, limits.retention_grace_ms,
+            "Deletion by age spares a record for this long after its append, or for retention.ms if that is shorter, so that \
+             consumers get records with old timestamps. A restart begins the period again. Deletion by size does not wait."),
         key!("limits" "write_once_bytes_min", Size, limits.write_once_bytes_min,
             "Batches of one partition that come together go straight to their segment from this size on, and not through the \
              journal: half the writing, for one more flush before their ack. 0 never; a new directory then has the first format."),

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use flumen_cores::Append;
 use flumen_engine::figures::Stage;
 use flumen_engine::{Acks, Appended};
-use flumen_io::Host;
+use flumen_io::{Host, Stream};
 use flumen_kafka::produce::{ProducePartition, ProduceRequest, Produced, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
@@ -155,6 +155,8 @@ impl<H: Host> Connection<H> {
                 parts.push(match taken {
                     Err(refused) => Produced { number, ..refused },
                     Ok((shard, group)) => {
+                        let client = || (self.client.borrow().clone(), self.stream.peer_addr());
+                        self.shard().warn_of_future_timestamp(group, &records, client);
                         let load = loads.entry(shard).or_default();
                         load.batches.push((group, records));
                         load.places.push((at, parts.len(), group));

@@ -15,6 +15,7 @@ mod nodes;
 mod orders;
 mod reassign;
 mod recover;
+mod retention;
 
 use client::{commit, committed, create, describe, heartbeat, join, produce, sync};
 use flumen_io::Host;

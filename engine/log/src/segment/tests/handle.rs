@@ -184,15 +184,13 @@ fn retention_names_whole_segments() {
     let world = MemWorld::new();
     run(&world, 1, |host| async move {
         let segments = empty();
-        let now = UnixMillis(1_000_000);
-        assert_eq!(segments.expired(now, Some(1), Some(1)), None, "nothing is stored");
+        let by_time = |now: i64, ms: i64| segments.expired_by_age(UnixMillis(now - ms), Offset(u64::MAX));
+        assert_eq!((by_time(1_000_000, 1), segments.expired_by_size(1)), (None, None), "nothing is stored");
         for i in 0..10 {
             segments.push(batch(i + 1, i, 1, 40_000, 1000 * i as i64));
         }
         segments.spread(&host, true, roll(100_000)).await.expect("space");
         assert_eq!(segments.segments(), 5);
-        assert_eq!(segments.expired(now, None, None), None);
-        let by_time = |now, ms| segments.expired(UnixMillis(now), Some(ms), None);
         assert_eq!(by_time(10_000, 20_000), None);
         assert_eq!(
             by_time(10_000, 7_000),
@@ -205,7 +203,13 @@ fn retention_names_whole_segments() {
             Some(Offset(10)),
             "everything is too old, the active one included"
         );
-        let by_size = |bytes| segments.expired(now, None, Some(bytes));
+        let below = |limit| segments.expired_by_age(UnixMillis(1_000_000), Offset(limit));
+        assert_eq!(
+            [1, 5, 9].map(below),
+            [None, Some(Offset(4)), Some(Offset(8))],
+            "records from the limit on are spared"
+        );
+        let by_size = |bytes| segments.expired_by_size(bytes);
         assert_eq!(by_size(segments.stored_bytes()), None);
         assert_eq!(by_size(320_000), Some(Offset(2)), "as long as so much is left");
         assert_eq!(by_size(0), Some(Offset(8)), "never the active one");
@@ -218,7 +222,7 @@ fn retention_names_whole_segments() {
 fn records_without_timestamps_never_expire_by_time() {
     let segments: Segments<MemHost> = empty();
     segments.push(batch(1, 0, 1, 10, -1));
-    assert_eq!(segments.expired(UnixMillis(i64::MAX), Some(0), None), None);
+    assert_eq!(segments.expired_by_age(UnixMillis(i64::MAX), Offset(u64::MAX)), None);
 }
 
 proptest! {

@@ -21,9 +21,9 @@ const UNTOLD: i64 = -1;
 /// Of what was looked at and has none.
 const NONE: i64 = -2;
 
-/// Whether batches of this largest timestamp may have a record of a time or later.
-pub(super) fn may_reach(max_timestamp: i64, timestamp: i64) -> bool {
-    max_timestamp >= timestamp || max_timestamp == UNTOLD
+/// Whether a chunk or segment with this largest timestamp may have a matching batch.
+pub(super) fn may_match(max_timestamp: i64, matches: super::Matches<'_>) -> bool {
+    matches(max_timestamp) || max_timestamp == UNTOLD
 }
 
 impl<H: Host> Segments<H> {
@@ -173,8 +173,8 @@ mod tests {
             (1..=COUNT).for_each(|number| old.push(untold(number)));
             old.spread(&host, true, ROLL).await.expect("a sound disk");
             assert!(old.segments() > 3 && old.has_untold_times() && old.max_timestamp().is_none());
-            let now = UnixMillis(1_000 * COUNT as i64 + 5_000);
-            assert_eq!(old.expired(now, Some(10_000), None), None, "that is the fault");
+            let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
+            assert_eq!(old.expired_by_age(cutoff, all), None, "that is the fault");
             // Without a lookup into the batches nothing says where a time is, and still it is found.
             let find = async |segments: &Segments<MemHost>, time: i64| {
                 let found = segments.offset_for_time(&host, &budget, Offset(0), UnixMillis(time)).await;
@@ -188,8 +188,7 @@ mod tests {
             assert!(!segments.has_untold_times());
             assert_eq!(segments.max_timestamp(), Some(UnixMillis(1_000 * COUNT as i64)));
             assert_eq!(find(&segments, 12_500).await, Some((13, 13_000)));
-            let expired =
-                segments.expired(now, Some(10_000), None).expect("the oldest are over ten seconds old");
+            let expired = segments.expired_by_age(cutoff, all).expect("the oldest are over ten seconds old");
             assert!((14..=COUNT - 4).contains(&expired.0), "{expired}");
             // Files and state fit together, before and after the checkpoint that a crash may have kept away.
             for state in [old.state(), segments.state()] {

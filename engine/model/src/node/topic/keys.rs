@@ -6,8 +6,7 @@ use crate::node::limits::{
     BATCH_BYTES_HARD_MAX, BATCH_BYTES_MAX_MIN, Limits, SEGMENT_BYTES_MIN, TOPIC_SETTINGS_BYTES_MAX,
 };
 
-const HOUR_MS: i64 = 3600 * 1000;
-const DAY_MS: i64 = 24 * HOUR_MS;
+const DAY_MS: i64 = 24 * 3600 * 1000;
 const WEEK_MS: i64 = 7 * DAY_MS;
 /// The text of one list: few topics have more than one, and all that is set for a topic has its limit.
 const LIST_BYTES_MAX: usize = TOPIC_SETTINGS_BYTES_MAX / 4;
@@ -92,8 +91,10 @@ enum Values {
 const WHOLE: f64 = 1e6;
 const SWITCH: Values = Values::OneOf(&["false", "true"]);
 const ANY: Values = Values::Number { min: NUMBER_MIN, max: i64::MAX };
-const SIZE: Values = Values::Number { min: NUMBER_MIN, max: i32::MAX as i64 };
 const LEVEL: Values = Values::Number { min: i32::MIN as i64, max: i32::MAX as i64 };
+
+/// Kafka types these as `INT`. They take larger values here, because the first release did.
+const WIDE_INTS: [&str; 2] = ["index.interval.bytes", "segment.index.bytes"];
 
 /// A row of Kafka's that changes nothing here.
 const fn kept(number: u8, key: &'static str, values: Values, preset: i64) -> Setting {
@@ -194,24 +195,24 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     kept(25, "file.delete.delay.ms", ANY, 60_000),
     kept(26, "flush.messages", ANY, i64::MAX),
     kept(27, "flush.ms", ANY, i64::MAX),
-    kept(28, "index.interval.bytes", SIZE, 4096),
+    kept(28, "index.interval.bytes", ANY, 4096),
     kept(29, "local.retention.bytes", ANY, -2),
     kept(30, "local.retention.ms", ANY, -2),
     kept(31, "max.compaction.lag.ms", ANY, i64::MAX),
     Setting {
         key: "message.timestamp.after.max.ms",
-        about: "A record whose producer's time is further than this ahead of the node's clock is refused.",
+        about: "A record whose producer's time is further than this ahead of the node's clock is refused; -1 has no bound.",
         has_effect: true,
         number: 32,
-        values: Values::Number { min: 0, max: i64::MAX },
-        preset: Preset::Fixed(HOUR_MS),
+        values: ANY,
+        preset: Preset::Fixed(i64::MAX),
     },
     Setting {
         key: "message.timestamp.before.max.ms",
-        about: "A record whose producer's time is further than this behind the node's clock is refused.",
+        about: "A record whose producer's time is further than this behind the node's clock is refused; -1 has no bound.",
         has_effect: true,
         number: 33,
-        values: Values::Number { min: 0, max: i64::MAX },
+        values: ANY,
         preset: Preset::Fixed(i64::MAX),
     },
     kept(34, "min.cleanable.dirty.ratio", Values::Share, 500_000),
@@ -220,7 +221,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     kept(37, "remote.log.copy.disable", SWITCH, 0),
     kept(38, "remote.log.delete.on.disable", SWITCH, 0),
     kept(39, "remote.storage.enable", Values::OneOf(&["false"]), 0),
-    kept(40, "segment.index.bytes", SIZE, 10 << 20),
+    kept(40, "segment.index.bytes", ANY, 10 << 20),
     kept(41, "segment.jitter.ms", ANY, 0),
     kept(42, "unclean.leader.election.enable", SWITCH, 0),
     kept(43, "leader.replication.throttled.replicas", Values::Replicas, 0),
@@ -335,7 +336,9 @@ impl Setting {
     /// Kafka's type of it.
     pub fn setting_type(&self) -> SettingType {
         match self.values {
-            Values::Number { max, .. } if max <= i64::from(i32::MAX) => SettingType::Int,
+            Values::Number { max, .. } if max <= i64::from(i32::MAX) || WIDE_INTS.contains(&self.key) => {
+                SettingType::Int
+            }
             Values::Number { .. } => SettingType::Long,
             Values::OneOf(["false", ..]) => SettingType::Boolean,
             Values::OneOf(_) => SettingType::String,

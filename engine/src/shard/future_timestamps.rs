@@ -1,0 +1,55 @@
+//! The warning about producers whose timestamps lie far in the future. Such a record keeps its segment, and all later
+//! ones, from expiring.
+
+use super::Shard;
+use flumen_io::Host;
+use flumen_model::GroupId;
+use flumen_model::batch::BatchView;
+use flumen_model::node::limits::FUTURE_TIMESTAMP_MS;
+use flumen_model::node::topic::Timestamps;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Each shard logs at most one warning in this time.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+impl<H: Host> Shard<H> {
+    /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic accepts that. The
+    /// partition may be on any shard or node. `client` returns the client's id and address.
+    pub fn warn_of_future_timestamp(
+        &self,
+        partition: GroupId,
+        batch: &[u8],
+        client: impl FnOnce() -> (String, SocketAddr),
+    ) {
+        let Ok(batch) = BatchView::parse(batch) else { return };
+        let ahead_ms =
+            batch.max_timestamp().0.max(batch.base_timestamp().0).saturating_sub(self.timestamp().0);
+        if ahead_ms <= FUTURE_TIMESTAMP_MS {
+            return;
+        }
+        let (now, warned_at, view) =
+            (self.host.now(), &self.retention.future_timestamp_warned_at, self.view());
+        if warned_at.get().is_some_and(|at| now.since(at) < WARN_EVERY) {
+            return;
+        }
+        let Some((topic, partition)) = view.partition(partition) else { return };
+        let settings = self.settings_of(topic);
+        if settings.timestamps() == Timestamps::CreateTime
+            && ahead_ms as u64 <= settings.timestamp_after_ms_max()
+        {
+            warned_at.set(Some(now));
+            let (client_id, address) = client();
+            tracing::warn!(
+                topic = %topic.name,
+                partition = partition.number.0,
+                ?client_id,
+                %address,
+                ahead_ms,
+                "a record's timestamp is more than an hour in the future, which delays retention; fix the producer's clock or \
+                 unit, or refuse such records with `flumen topic alter {} --set message.timestamp.after.max.ms={FUTURE_TIMESTAMP_MS}`",
+                topic.name
+            );
+        }
+    }
+}

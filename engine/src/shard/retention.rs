@@ -1,0 +1,276 @@
+//! A shard's retention pass: it moves the log start of each partition that it leads, as far as the node's
+//! [`RetentionPolicy`] allows, and reports what the policy holds back.
+
+use super::Shard;
+use crate::metadata::Topic;
+use crate::partition::{Partition, move_log_start_command};
+use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
+use flumen_io::{Host, Mono};
+use flumen_log::segment::Segments;
+use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
+use flumen_model::{GroupId, Offset, TopicId, UnixMillis};
+use flumen_replication::ReplicaId;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+const PASS_EVERY: Duration = Duration::from_secs(5);
+/// Partitions between two yields.
+const SLICE: usize = 64;
+
+/// Why records that this node's own configuration and clock would delete are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HoldReason {
+    /// Another node's default keeps them, or the other nodes' defaults are not known yet.
+    DefaultsMismatch,
+    /// A default was lowered less than an hour ago.
+    DefaultLowered,
+    /// A majority of the clocks is unknown, or is far behind this node's clock.
+    Clock,
+}
+
+impl HoldReason {
+    /// All reasons.
+    pub const ALL: [HoldReason; 3] =
+        [HoldReason::DefaultsMismatch, HoldReason::DefaultLowered, HoldReason::Clock];
+
+    /// The name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            HoldReason::DefaultsMismatch => "defaults_mismatch",
+            HoldReason::DefaultLowered => "default_lowered",
+            HoldReason::Clock => "clock",
+        }
+    }
+}
+
+/// The result of the last retention pass over the partitions that a shard leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RetentionStatus {
+    /// Bytes whose deletion is held back.
+    pub held_bytes: BTreeMap<HoldReason, u64>,
+    /// Partitions with a record timestamp more than an hour in the future.
+    pub future_timestamp_partitions: usize,
+}
+
+/// A shard's state between retention passes.
+#[derive(Default)]
+pub(super) struct RetentionState {
+    policy: RefCell<Rc<RetentionPolicy>>,
+    replicas: RefCell<BTreeMap<(GroupId, ReplicaId), ReplicaState>>,
+    status: RefCell<RetentionStatus>,
+    /// Topics whose held records were logged, while their hold lasts.
+    warned: RefCell<BTreeSet<TopicId>>,
+    pub(super) future_timestamp_warned_at: Cell<Option<Mono>>,
+}
+
+#[derive(Default)]
+struct ReplicaState {
+    appends: AppendTimes,
+    /// Of a queue: the log start at the last search for expired batches, and the timestamp of the batch there.
+    oldest: Option<(Offset, UnixMillis)>,
+}
+
+/// What one pass has found so far.
+#[derive(Default)]
+struct Pass {
+    status: RetentionStatus,
+    replicas: BTreeMap<(GroupId, ReplicaId), ReplicaState>,
+    /// Per topic under a hold: the bytes held, and the retention that keeps them.
+    lowered: BTreeMap<TopicId, (u64, Retention)>,
+}
+
+impl<H: Host> Shard<H> {
+    /// Replaces the policy. Until the first call, only a topic's own `retention.bytes` deletes records.
+    pub fn set_retention_policy(&self, policy: RetentionPolicy) {
+        *self.retention.policy.borrow_mut() = Rc::new(policy);
+    }
+
+    /// The result of the last retention pass.
+    pub fn retention_status(&self) -> RetentionStatus {
+        self.retention.status.borrow().clone()
+    }
+
+    /// The time to store with records and committed offsets; see [`ClusterTime::for_timestamps`].
+    pub fn timestamp(&self) -> UnixMillis {
+        let local = UnixMillis(self.host.wall_ms());
+        match self.retention.policy.borrow().time {
+            time @ ClusterTime::Majority(_) => time.for_timestamps(self.host.now(), local),
+            ClusterTime::Local | ClusterTime::Unknown => local,
+        }
+    }
+
+    /// The time by which committed offsets expire, and their retention; `None` if none may expire now.
+    pub(crate) fn offsets_expiry(&self) -> Option<(UnixMillis, u64)> {
+        let policy = self.retention.policy.borrow();
+        let now = policy.time.for_expiry(self.host.now(), UnixMillis(self.host.wall_ms()))?;
+        Some((now, policy.offsets_retention_ms))
+    }
+
+    pub(super) async fn run_retention(&self) {
+        while !self.closing.get() {
+            self.host.sleep(PASS_EVERY).await;
+            self.retain_once().await;
+        }
+    }
+
+    /// Runs one retention pass. It does nothing before the first metadata view, which has the topics' settings.
+    pub async fn retain_once(&self) {
+        if !self.has_view.get() {
+            return;
+        }
+        let (mut before, mut pass) = (self.retention.replicas.take(), Pass::default());
+        for slice in self.partitions().chunks(SLICE) {
+            for partition in slice {
+                self.tend_if_shared(partition);
+                let key = (partition.group(), partition.log.state().replica);
+                let mut state = before.remove(&key).unwrap_or_default();
+                self.retain(partition, &mut state, &mut pass).await;
+                pass.replicas.insert(key, state);
+            }
+            self.flush();
+            self.host.yield_now().await;
+        }
+        self.warn_of_lowered_defaults(&pass.lowered);
+        *self.retention.replicas.borrow_mut() = pass.replicas;
+        *self.retention.status.borrow_mut() = pass.status;
+    }
+
+    async fn retain(&self, partition: &Partition<H>, state: &mut ReplicaState, pass: &mut Pass) {
+        let (policy, view) = (self.retention.policy.borrow().clone(), self.view());
+        let (mono, local) = (self.host.now(), UnixMillis(self.host.wall_ms()));
+        // Followers sample too, so that a failover does not restart the grace period.
+        let window = Duration::from_millis(policy.grace_ms.max(self.limits.retention_grace_ms));
+        state.appends.record(mono, partition.high_watermark(), window);
+        // A corrupt partition is read-only: the operator may want what is left.
+        let is_writable = partition.is_serving() && partition.damaged().is_none();
+        let segments = partition.log.segments().filter(|_| is_writable);
+        let Some((segments, topic)) = segments.zip(view.topic_by_id(partition.topic())) else { return };
+        let now = policy.time.for_expiry(mono, local);
+        self.count_held(partition, segments, topic, &policy, now, pass);
+
+        let retention = retention_of(topic, policy.held_defaults(partition.group()));
+        let mut to = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));
+        if let Some((now, ms)) = now.zip(retention.ms) {
+            let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
+            let cutoff = cutoff(now, ms);
+            to = to.max(segments.expired_by_age(cutoff, past_grace));
+            if topic.settings.is_queue() && past_grace > partition.log_start() {
+                to = to.max(
+                    self.expired_jobs(partition, segments, cutoff, state)
+                        .await
+                        .map(|end| end.min(past_grace)),
+                );
+                if self.view().version() != view.version() {
+                    // The topic's retention may have been raised during the search.
+                    return;
+                }
+            }
+        }
+        if let Some(to) = to.filter(|to| *to > partition.log_start())
+            && partition.propose_command(move_log_start_command(to)).is_ok()
+        {
+            tracing::info!(group = partition.group().0, to = to.0, "retention moves the log start");
+            self.mark(partition);
+        }
+    }
+
+    /// The end of a queue's expired batches. Its `retention.ms` is a time to live, so it cannot wait for whole segments.
+    async fn expired_jobs(
+        &self,
+        partition: &Partition<H>,
+        segments: &Segments<H>,
+        cutoff: UnixMillis,
+        state: &mut ReplicaState,
+    ) -> Option<Offset> {
+        let (start, end) = (partition.log_start(), partition.high_watermark());
+        if state.oldest.is_some_and(|(offset, timestamp)| offset == start && !is_expired(timestamp, cutoff)) {
+            return None;
+        }
+        // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
+        state.oldest = segments.first_unexpired(&self.host, self.log.budget(), start, cutoff).await.ok()?;
+        Some(state.oldest.map_or(end, |(offset, _)| offset))
+    }
+
+    /// Compares what the node's own configuration and clock would delete with what each rule of the policy allows.
+    fn count_held(
+        &self,
+        partition: &Partition<H>,
+        segments: &Segments<H>,
+        topic: &Topic,
+        policy: &RetentionPolicy,
+        cluster_time: Option<UnixMillis>,
+        pass: &mut Pass,
+    ) {
+        let local = UnixMillis(self.host.wall_ms());
+        let is_local_ahead = |time: &UnixMillis| local.0.saturating_sub(time.0) > CLOCK_SKEW_MS_MAX;
+        let trusted = cluster_time.map(|time| if is_local_ahead(&time) { time } else { local });
+        let held_defaults = policy.held_defaults(partition.group());
+        let deletable = |defaults, now: Option<UnixMillis>| {
+            let retention = retention_of(topic, defaults);
+            let by_size = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));
+            let by_age = now
+                .zip(retention.ms)
+                .and_then(|(now, ms)| segments.expired_by_age(cutoff(now, ms), Offset(u64::MAX)));
+            by_size.max(by_age).map_or(0, |to| segments.bytes_below(to))
+        };
+        let mut bytes = deletable(Retention::of(&self.topic_defaults), Some(local));
+        let rules = [
+            (HoldReason::DefaultsMismatch, policy.defaults, Some(local)),
+            (HoldReason::DefaultLowered, held_defaults, Some(local)),
+            (HoldReason::Clock, held_defaults, trusted),
+        ];
+        for (reason, defaults, now) in rules {
+            let allowed = if bytes == 0 { 0 } else { deletable(defaults, now).min(bytes) };
+            if allowed < bytes {
+                *pass.status.held_bytes.entry(reason).or_default() += bytes - allowed;
+                if reason == HoldReason::DefaultLowered {
+                    pass.lowered.entry(topic.id).or_insert((0, retention_of(topic, defaults))).0 +=
+                        bytes - allowed;
+                }
+            }
+            bytes = allowed;
+        }
+        let horizon = cluster_time.unwrap_or(local).0.saturating_add(FUTURE_TIMESTAMP_MS);
+        pass.status.future_timestamp_partitions +=
+            usize::from(segments.max_timestamp().is_some_and(|time| time.0 > horizon));
+    }
+
+    fn warn_of_lowered_defaults(&self, lowered: &BTreeMap<TopicId, (u64, Retention)>) {
+        let (policy, view) = (self.retention.policy.borrow(), self.view());
+        let mut warned = self.retention.warned.borrow_mut();
+        let Some(until) = policy.holds.iter().map(|hold| hold.until).min() else { return warned.clear() };
+        let minutes = (until.0 - self.timestamp().0).max(0) / 60_000;
+        for (topic, (bytes, keeps)) in lowered.iter().filter(|(topic, _)| warned.insert(**topic)) {
+            let Some(topic) = view.topic_by_id(*topic) else { continue };
+            let new = retention_of(topic, policy.defaults);
+            let changes = [("retention.ms", keeps.ms, new.ms), ("retention.bytes", keeps.bytes, new.bytes)];
+            let options = changes.into_iter().filter(|(_, old, new)| old != new).map(|(key, old, _)| {
+                format!(" --set {key}={}", old.map_or("-1".to_owned(), |value| value.to_string()))
+            });
+            tracing::warn!(
+                topic = %topic.name,
+                bytes,
+                "a lowered [topic] default will delete records in {minutes} minutes; to keep them, run `flumen topic alter {}{}`",
+                topic.name,
+                options.collect::<String>()
+            );
+        }
+    }
+}
+
+fn retention_of(topic: &Topic, defaults: Retention) -> Retention {
+    let retention = defaults.for_topic(&topic.settings);
+    // A full queue refuses producers instead of dropping jobs.
+    Retention { bytes: retention.bytes.filter(|_| !topic.settings.is_queue()), ..retention }
+}
+
+/// Records with a timestamp before this are older than `retention_ms`.
+fn cutoff(now: UnixMillis, retention_ms: u64) -> UnixMillis {
+    UnixMillis(now.0.saturating_sub_unsigned(retention_ms))
+}
+
+fn is_expired(timestamp: UnixMillis, cutoff: UnixMillis) -> bool {
+    (0..cutoff.0).contains(&timestamp.0)
+}

@@ -1,0 +1,18 @@
+//! The handler of another node's announcement of its defaults.
+
+use super::Desk;
+use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
+use flumen_io::Host;
+use flumen_model::{Code, Error, Result, UnixMillis};
+use std::rc::Rc;
+
+impl<H: Host> Desk<H> {
+    pub(crate) async fn exchange_defaults(
+        self: Rc<Self>,
+        request: DefaultsRequest,
+    ) -> Result<DefaultsResponse> {
+        let (control, time) = (self.shard.control_or_refuse()?, UnixMillis(self.shard.host().wall_ms()));
+        let response = control.with_retention_coordinator(|coordinator| coordinator.respond(request, time));
+        response.ok_or_else(|| Error::new(Code::NotReady, "the node is starting; retry in a moment"))
+    }
+}

@@ -1,0 +1,170 @@
+//! The task that keeps the shards' retention policy current: it exchanges defaults and clocks with the other nodes, stores
+//! the result, and sends it to every shard. The decisions are those of [`RetentionCoordinator`].
+
+mod file;
+
+use crate::assembly::Common;
+use crate::word::{Lines, Word};
+use flumen_cores::{CONTROLLER, Router};
+use flumen_engine::Shard;
+use flumen_engine::metadata::NodeState;
+use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator, RetentionPolicy};
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
+use flumen_model::{Code, NodeId, UnixMillis};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+const EXCHANGE_EVERY: Duration = Duration::from_secs(5);
+/// The interval while no majority has responded.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// A slower response is discarded: its clock reading is too old.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A majority that is missing for this many rounds in a row is logged.
+const ROUNDS_BEFORE_WARNING: u32 = 30;
+
+/// The task's state, on the first core.
+pub(crate) struct RetentionTask<H: Host> {
+    common: Common,
+    shard: Rc<Shard<H>>,
+    router: Rc<Router<H>>,
+    lines: Lines<H>,
+    /// The contents of the file, and whether the last write failed.
+    stored: (Vec<u8>, bool),
+    logged_mismatches: Vec<Mismatch>,
+    logged_skews: BTreeSet<NodeId>,
+    rounds_without_majority: u32,
+}
+
+impl<H: Host> RetentionTask<H> {
+    /// Loads the state of the last run. From then on, the node responds to the other nodes' requests.
+    pub(crate) async fn load(
+        common: &Common,
+        shard: &Rc<Shard<H>>,
+        router: &Rc<Router<H>>,
+        lines: &Lines<H>,
+        is_new_directory: bool,
+    ) -> RetentionTask<H> {
+        let own = Announcement::new(shard.node(), shard.topic_defaults(), shard.limits());
+        let coordinator = match is_new_directory {
+            true => RetentionCoordinator::new(own),
+            false => RetentionCoordinator::restore(own, &file::read(shard.host(), &common.config.data).await),
+        };
+        shard.control().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
+        RetentionTask {
+            common: common.clone(),
+            shard: shard.clone(),
+            router: router.clone(),
+            lines: lines.clone(),
+            stored: (Vec::new(), false),
+            logged_mismatches: Vec::new(),
+            logged_skews: BTreeSet::new(),
+            rounds_without_majority: 0,
+        }
+    }
+
+    /// Runs until the node stops. The metadata must be known.
+    pub(crate) async fn run(mut self) {
+        while !self.common.handle.is_stopped() {
+            let policy = self.exchange().await;
+            let interval = if policy.time == ClusterTime::Unknown { RETRY_EVERY } else { EXCHANGE_EVERY };
+            self.log_changes(&policy);
+            self.store().await;
+            for core in 0..self.common.cores {
+                self.lines.say(core, Word::Retention(Box::new(policy.clone())));
+            }
+            self.shard.host().sleep(interval).await;
+        }
+    }
+
+    fn with<T>(&self, access: impl FnOnce(&mut RetentionCoordinator) -> T) -> T {
+        let control = self.shard.control().and_then(|control| control.with_retention_coordinator(access));
+        control.expect("it was set when the task was loaded")
+    }
+
+    async fn exchange(&self) -> RetentionPolicy {
+        let (host, view) = (self.shard.host(), self.shard.view());
+        let members = view.nodes().iter().filter(|node| view.is_cluster() && node.state != NodeState::Lost);
+        let members: BTreeSet<_> = members.map(|node| node.id).collect();
+        let request = self.with(|coordinator| coordinator.request());
+        let send = |&node: &NodeId| {
+            let (host, response) = (host.clone(), self.router.ask_at(node, CONTROLLER, request.clone()));
+            let sent = host.now();
+            let receive = async move {
+                let response = timeout(&host, RESPONSE_TIMEOUT, response).await.ok()?;
+                // A process that was paused sees the response before the timeout.
+                (host.now().since(sent) <= RESPONSE_TIMEOUT).then(|| (response, host.now()))
+            };
+            (node, self.shard.host().spawn(receive))
+        };
+        let pending: Vec<_> = members.iter().filter(|node| **node != self.shard.node()).map(send).collect();
+        for (node, response) in pending {
+            match response.await {
+                Some((Ok(response), at)) => {
+                    self.with(|coordinator| coordinator.on_response(node, response, at))
+                }
+                Some((Err(error), _)) if error.code == Code::Unsupported => {
+                    self.with(|coordinator| coordinator.on_older_release(node));
+                }
+                _ => {}
+            }
+        }
+        let next_partition = self.shard.view().next_group();
+        self.with(|coordinator| {
+            coordinator.update(&members, next_partition, host.now(), UnixMillis(host.wall_ms()))
+        })
+    }
+
+    /// A failed write is retried in the next round. Until then a restart falls back on the previous file.
+    async fn store(&mut self) {
+        let bytes = self.with(|coordinator| coordinator.encode());
+        if bytes == self.stored.0 || self.common.handle.is_stopped() {
+            return;
+        }
+        match file::write(self.shard.host(), &self.common.config.data, &bytes).await {
+            Ok(()) => self.stored = (bytes, false),
+            Err(error) if !std::mem::replace(&mut self.stored.1, true) => {
+                tracing::warn!(%error, "failed to store the retention defaults in the data directory; retrying");
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn log_changes(&mut self, policy: &RetentionPolicy) {
+        let mismatches = self.with(|coordinator| coordinator.mismatches());
+        for mismatch in mismatches.iter().filter(|mismatch| !self.logged_mismatches.contains(mismatch)) {
+            tracing::warn!(
+                setting = mismatch.key,
+                "the nodes' configurations differ: {mismatch}; give all nodes the same value. Until then, retention deletes \
+                 only what every node allows"
+            );
+        }
+        self.logged_mismatches = mismatches;
+
+        let host = self.shard.host();
+        let mut skews =
+            self.with(|coordinator| coordinator.clock_skews(host.now(), UnixMillis(host.wall_ms())));
+        skews.retain(|_, skew_ms| skew_ms.saturating_abs() > CLOCK_SKEW_MS_MAX);
+        for (node, skew_ms) in skews.iter().filter(|(node, _)| !self.logged_skews.contains(node)) {
+            tracing::warn!(
+                node = node.0,
+                skew_ms,
+                "a node's clock differs from the cluster's; check its time synchronization"
+            );
+        }
+        self.logged_skews = skews.into_keys().collect();
+
+        self.rounds_without_majority = match policy.time {
+            ClusterTime::Unknown => self.rounds_without_majority.saturating_add(1),
+            _ => 0,
+        };
+        if self.rounds_without_majority == ROUNDS_BEFORE_WARNING {
+            tracing::warn!(
+                "deletion by age is paused because it needs the clocks of a majority of the nodes; start the offline nodes, or \
+                 remove them with `flumen cluster remove`"
+            );
+        }
+    }
+}
