@@ -2,6 +2,7 @@
 //! waits for which entry, and says what may be read. It writes nothing itself: Readys go to the shard's log.
 
 mod load;
+mod offset_gap;
 mod reading;
 mod replica;
 mod sharing;
@@ -356,7 +357,7 @@ impl<H: Host> Partition<H> {
         if matches!(ack, Some((Acks::Quorum, _))) {
             self.check_answering(driver, self.min_insync())?;
         }
-        let base_offset = self.next_offset.get();
+        let base_offset = self.next_base_offset(term);
         match stamp {
             Some(now) => batch::stamp_append_time(&mut batch, now),
             None => batch::correct_max_timestamp(&mut batch, times.newest),
@@ -369,6 +370,7 @@ impl<H: Host> Partition<H> {
         if let Some(sequence) = &sequence {
             self.producers.borrow_mut().prepare(index.0, sequence, base_offset, timestamp);
         }
+        self.note_gap(driver, base_offset);
         self.next_offset.set(base_offset.plus(u64::from(count)));
         self.in_flight_bytes.set(self.in_flight_bytes.get() + bytes);
         if let Some(ack) = ack {

@@ -46,12 +46,13 @@ impl<H: Host> Partition<H> {
             ));
         }
         // A new leader does not know yet how far the one before it had come: its consumers wait, and are not sent away.
-        let is_beyond = from > end && !matches!(self.role.get(), Role::Leads(_));
+        let is_beyond =
+            from > end && !matches!(self.role.get(), Role::Leads(_)) && !self.is_in_pending_gap(from);
         if is_beyond && !is_alone(&self.log) && !self.has_lease() {
             // Another one may lead by now, and have more.
             return not_leader();
         }
-        if (from < start && !self.is_queue()) || is_beyond {
+        if self.begins(from) < start || is_beyond {
             return Err(Error::new(
                 Code::OffsetOutOfRange,
                 format!("offset {from} is outside of {start} to {end}: read from the start or the end"),
@@ -68,7 +69,7 @@ impl<H: Host> Partition<H> {
 
     /// Where a read begins that asks for this offset.
     pub(crate) fn begins(&self, from: Offset) -> Offset {
-        if self.is_queue() { from.max(self.log_start()) } else { from }
+        if self.is_queue() || self.starts_after_gap() { from.max(self.log_start()) } else { from }
     }
 
     /// Where the readable records end.

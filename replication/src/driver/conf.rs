@@ -12,9 +12,6 @@ use raft::eraftpb::{self, EntryType, MessageType};
 /// safe, but the group might wait for it.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// Those who are lost may have had newer terms, and clients refuse a leader of an older one than they know.
-const SEIZED_TERMS: u64 = 1024;
-
 impl Driver {
     /// Proposes a change made for the configuration of `made_for` ([`Driver::conf_index`]). It is in force when
     /// [`Driver::conf_index`] is the index given here. A change that was lost is made anew, from the
@@ -114,7 +111,7 @@ impl Driver {
         };
         // As if a leader had sent it: so it takes the way of all entries, to the disk and to the learners.
         let raft = &mut self.raw.raft;
-        (entry.index, entry.term) = (last.next().0, raft.term + SEIZED_TERMS);
+        (entry.index, entry.term) = (last.next().0, raft.term + u64::from(crate::Term::LOSS_STEP));
         let (from, term, log_term, commit) = (u64::MAX, entry.term, raft.raft_log.last_term(), entry.index);
         let mut m =
             eraftpb::Message { from, to: own.0, term, log_term, index: last.0, commit, ..Default::default() };

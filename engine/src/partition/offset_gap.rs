@@ -1,0 +1,84 @@
+//! The offset gap after a data loss. Consumers may hold offsets of the lost records, so those offsets are never assigned again:
+//! the first batch after the loss starts far beyond them, and a read at an older offset continues with that batch.
+//!
+//! The gap needs no command and no stored state. Every recovery from a loss raises the term by at least [`Term::LOSS_STEP`], so
+//! any leader detects one by comparing its term with that of the last batch. Followers take the offsets from the batch itself.
+
+use super::{Partition, move_log_start_command};
+use flumen_io::Host;
+use flumen_model::Offset;
+use flumen_replication::{Driver, EntryKind, Term};
+
+/// Offsets skipped for each [`Term::LOSS_STEP`]. A lost log is assumed to have had fewer records than half of this.
+const OFFSET_STEP: u64 = 1_000_000_000_000;
+
+/// Where the log resumes in `term`, if data was lost after its last batch. The result grows with the term, and so also exceeds
+/// the gaps of the lost log.
+fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offset> {
+    (term.0.saturating_sub(last_batch_term.0) >= Term::LOSS_STEP).then(|| {
+        let by_term = u64::from(term.0 / Term::LOSS_STEP) * OFFSET_STEP;
+        Offset(by_term.max((end.0 + OFFSET_STEP / 2).next_multiple_of(OFFSET_STEP)))
+    })
+}
+
+impl<H: Host> Partition<H> {
+    fn resume_offset(&self, term: Term) -> Option<Offset> {
+        let state = self.log.state();
+        let last_batch_term = state.epochs.last().map_or(Term(0), |(term, _)| *term);
+        resume_offset(term, last_batch_term, state.next_offset)
+    }
+
+    /// The offset of the next batch that the leader of `term` proposes.
+    pub(super) fn next_base_offset(&self, term: Term) -> Offset {
+        self.next_offset.get().max(self.resume_offset(term).unwrap_or_default())
+    }
+
+    /// Completes the gap in front of a batch that was just proposed, if there is one. Where no record precedes it, the log start
+    /// moves to the batch, so that record counts and lag do not include the gap.
+    pub(super) fn note_gap(&self, driver: &mut Driver, base_offset: Offset) {
+        let end = self.next_offset.get();
+        if base_offset == end {
+            return;
+        }
+        tracing::warn!(topic = %self.topic, partition = self.number.0, from = end.0, to = base_offset.0,
+            "skipping offsets that lost records may have used");
+        if self.log_start() >= end {
+            // A refusal only leaves the gap in those counts.
+            let _ = driver.propose(EntryKind::Command, move_log_start_command(base_offset));
+        }
+    }
+
+    /// Whether an offset beyond the log end lies in the gap that the next batch will leave. Its reader waits for that batch:
+    /// after an out-of-range error, many clients would reset to the latest offset and skip records.
+    pub(super) fn is_in_pending_gap(&self, offset: Offset) -> bool {
+        self.resume_offset(self.leader_epoch()).is_some_and(|resume| offset < resume)
+    }
+
+    /// Whether the log starts at the end of a gap. A read at an older offset then continues at the log start.
+    pub(super) fn starts_after_gap(&self) -> bool {
+        self.log_start().0.is_multiple_of(OFFSET_STEP)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: u32 = Term::LOSS_STEP;
+
+    #[test]
+    fn elections_leave_no_gap() {
+        assert_eq!(resume_offset(Term(2_000), Term(0), Offset(0)), None);
+        assert_eq!(resume_offset(Term(STEP + 5), Term(STEP - 5), Offset(70)), None);
+    }
+
+    #[test]
+    fn a_log_resumes_beyond_its_own_end_and_beyond_the_gaps_of_earlier_losses() {
+        let first = resume_offset(Term(2 * STEP + 3), Term(2), Offset(70)).expect("a loss");
+        assert!(first > Offset(70 + OFFSET_STEP / 2));
+        let all_lost = resume_offset(Term(32 * STEP + 1), Term(0), Offset(0)).expect("a loss");
+        assert!(all_lost > first.plus(OFFSET_STEP / 2));
+        let end = Offset(5 * OFFSET_STEP - 1);
+        assert!(resume_offset(Term(STEP + 2), Term(2), end) > Some(end.plus(OFFSET_STEP / 2)));
+    }
+}
