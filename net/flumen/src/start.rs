@@ -65,6 +65,10 @@ impl Observer for Speaker {
         self.work.recovering(done as u64, total as u64);
     }
 
+    fn waiting_for_peers(&self) {
+        self.work.waiting_for_peers();
+    }
+
     fn ready(&self, listening: Listening) {
         let _ = self.words.send(Word::Ready(listening));
     }

@@ -1,6 +1,7 @@
 //! How a node takes its place among others: it finds out who they are, and its directory keeps that before it first votes.
 //! It joins a cluster, begins one by itself, or forms one with others: then all of them have to be there once.
 
+use crate::addresses::{Names, try_each};
 use crate::directory::shard_spec;
 use crate::peers::PeerSide;
 use crate::{Advertised, NodeConfig};
@@ -10,7 +11,6 @@ use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Member, Superb
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_peers::{Identity, Roster, Secret, introduce, recognize};
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,12 +57,6 @@ impl ClusterConfig {
 pub(crate) fn reached(told: Option<&Advertised>, at: SocketAddr) -> Address {
     let host = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
     Address { host, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
-}
-
-/// Finds hosts by their names. Called on a node's cores: it must not block.
-pub trait Names: Debug + Send + Sync + 'static {
-    /// The address, as far as it is known now. Whoever gets none asks again.
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr>;
 }
 
 /// What a node says of itself to others.
@@ -178,17 +172,18 @@ pub(crate) async fn meet_all<H: Host>(
 ) -> Result<BTreeMap<NodeId, (SocketAddr, Identity)>> {
     let mut met = BTreeMap::new();
     for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
-        let unknown = || Error::new(Code::NotReady, format!("the name of {} is not known yet", at.host));
-        let address = cluster.names.find(&at.host, at.port).ok_or_else(unknown)?;
-        let who = introduce(host, roster, address).await.map_err(|error| {
-            Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
-        })?;
-        if who.node != Some(node) || who.directory == roster.me().directory {
-            let is = who.node.map_or("a node without a number".to_owned(), |is| format!("node {is}"));
-            let message = format!("{is} answers at {}:{}, where node {node} should be", at.host, at.port);
-            return Err(Error::new(Code::InvalidRequest, message));
-        }
-        met.insert(node, (address, who));
+        let introduce_at = async |address| {
+            let who = introduce(host, roster, address).await.map_err(|error| {
+                Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
+            })?;
+            if who.node != Some(node) || who.directory == roster.me().directory {
+                let is = who.node.map_or("a node without a number".to_owned(), |is| format!("node {is}"));
+                let message = format!("{is} answers at {}:{}, where node {node} should be", at.host, at.port);
+                return Err(Error::new(Code::InvalidRequest, message));
+            }
+            Ok((address, who))
+        };
+        met.insert(node, try_each(&*cluster.names, at, introduce_at).await?);
     }
     Ok(met)
 }

@@ -1,7 +1,8 @@
 //! The one question at the door of a cluster: "who am I, and who are you all?" An empty directory gets a number by it. A member asks
 //! when it hears of no controller, since all whom it knew may have been replaced while it was away; so it also learns that it was
-//! removed.
+//! removed. Both sides of such an inquiry learn each other's current address.
 
+use crate::addresses::try_each;
 use crate::assembly::Common;
 use crate::cluster::ClusterConfig;
 use crate::peers::PeerSide;
@@ -14,6 +15,8 @@ use flumen_model::{Code, Error, GroupId, Kind, NodeId, Result};
 use flumen_peers::{Identity, Roster, inquire};
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 use uuid::Uuid;
@@ -83,58 +86,70 @@ fn unreadable(_: Failure) -> Error {
     Error::new(Code::InvalidRequest, "what another node says cannot be read: let all have the same release")
 }
 
-/// Answers the question.
-pub(crate) async fn answer<H: Host>(
-    shard: Weak<Shard<H>>,
-    router: Weak<Router<H>>,
-    who: Identity,
-    question: Bytes,
-) -> Vec<u8> {
-    let said = match (shard.upgrade(), router.upgrade(), rkyv::from_bytes::<Address, Failure>(&question)) {
-        (_, _, Err(failure)) => Err(unreadable(failure)),
-        (Some(shard), Some(router), Ok(peers)) => admit(&shard, &router, who, peers).await,
-        _ => Err(Error::new(Code::Closed, "the node is closing")),
-    };
-    rkyv::to_bytes::<Failure>(&said.unwrap_or_else(Said::Refused))
-        .expect("memory takes whatever it is given")
-        .to_vec()
+/// Answers the inquiries of other nodes.
+pub(crate) struct InquiryHandler<H: Host> {
+    pub(crate) cluster: ClusterConfig,
+    pub(crate) peers: Weak<PeerSide<H>>,
+    pub(crate) shard: Weak<Shard<H>>,
+    pub(crate) router: Weak<Router<H>>,
 }
 
-async fn admit<H: Host>(
-    shard: &Shard<H>,
-    router: &Rc<Router<H>>,
-    who: Identity,
-    peers: Address,
-) -> Result<Said> {
-    let control = shard.control_or_refuse()?;
-    let (view, id) = (control.view(), who.node.unwrap_or_default());
-    if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
-        return Err(Error::new(Code::NotReady, "the node there is still starting"));
+impl<H: Host> InquiryHandler<H> {
+    pub(crate) async fn answer(self: Rc<Self>, who: Identity, question: Bytes) -> Vec<u8> {
+        let said = match rkyv::from_bytes::<Address, Failure>(&question) {
+            Ok(address) => self.admit(who, address).await,
+            Err(failure) => Err(unreadable(failure)),
+        };
+        rkyv::to_bytes::<Failure>(&said.unwrap_or_else(Said::Refused))
+            .expect("memory takes whatever it is given")
+            .to_vec()
     }
-    let is_elsewhere = view.node(id).is_some_and(|node| {
-        node.directory == who.directory && node.away && node.peer_address() != Some(&peers)
-    });
-    let member =
-        Member { id, directory: who.directory, shards: who.shards, batch_bytes_max: who.batch_bytes_max };
-    let join = Reshape::Join(Join { member, peers, takes_share: shard.limits().auto_balance });
-    let join = || router.ask_controller(ChangeMetadata(Box::new(join.into())));
-    match who.cluster {
-        None => join().await?,
-        Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}
-        Some(_) if is_out(&view, id) => return Ok(Said::Removed),
-        // It cannot announce where it is before the controller reaches it.
-        Some(_) if is_elsewhere && view.has_moves() => drop(join().await),
-        Some(_) => {}
+
+    async fn admit(&self, who: Identity, address: Address) -> Result<Said> {
+        let (Some(peers), Some(shard), Some(router)) =
+            (self.peers.upgrade(), self.shard.upgrade(), self.router.upgrade())
+        else {
+            return Err(Error::new(Code::Closed, "the node is closing"));
+        };
+        let control = shard.control_or_refuse()?;
+        let (view, id) = (control.view(), who.node.unwrap_or_default());
+        peers.discover(&self.cluster, &view, &who, address.clone());
+        if !view.is_cluster() || view.node(shard.node()).is_none_or(|own| own.peer_address().is_none()) {
+            return Err(Error::new(Code::NotReady, "the node there is still starting"));
+        }
+        let is_elsewhere = view.node(id).is_some_and(|node| {
+            node.directory == who.directory && node.away && node.peer_address() != Some(&address)
+        });
+        let member =
+            Member { id, directory: who.directory, shards: who.shards, batch_bytes_max: who.batch_bytes_max };
+        let join = Reshape::Join(Join { member, peers: address, takes_share: shard.limits().auto_balance });
+        let join = async move { router.ask_controller(ChangeMetadata(Box::new(join.into()))).await };
+        match who.cluster {
+            None => join.await?,
+            Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}
+            Some(_) if is_out(&view, id) => return Ok(Said::Removed),
+            // It cannot announce its address before the controller reaches it. The response must not wait for a controller.
+            Some(_) if is_elsewhere && view.has_moves() => drop(shard.host().spawn(join)),
+            Some(_) => {}
+        }
+        // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
+        Ok(Said::Nodes(match shard.leader_of(GroupId::METADATA) {
+            Some(_) => Roll::of(&control.view()),
+            None => peers.roll_with_discovered(&control.view()),
+        }))
     }
-    Ok(Said::Nodes(Roll::of(&control.view())))
 }
 
-async fn ask<H: Host>(host: &H, cluster: &ClusterConfig, roster: &Roster, at: &Address) -> Result<Said> {
-    let unknown = || Error::new(Code::NotReady, format!("the name of {} is not known yet", at.host));
-    let address = cluster.names.find(&at.host, at.port).ok_or_else(unknown)?;
+async fn ask<H: Host>(
+    host: &H,
+    cluster: &ClusterConfig,
+    roster: &Roster,
+    address: SocketAddr,
+) -> Result<(Identity, Said)> {
     let question =
         rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("memory takes whatever it is given");
-    rkyv::from_bytes::<Said, Failure>(&inquire(host, roster, address, &question).await?).map_err(unreadable)
+    let (who, answer) = inquire(host, roster, address, &question).await?;
+    Ok((who, rkyv::from_bytes::<Said, Failure>(&answer).map_err(unreadable)?))
 }
 
 /// Asks for a number until there is one.
@@ -148,19 +163,22 @@ pub(crate) async fn apply<H: Host>(
     is_over: impl Fn() -> bool,
 ) -> Result<(NodeId, Roll)> {
     for (tried, at) in cluster.join.iter().cycle().enumerate().take_while(|_| !is_over()) {
-        match ask(host, cluster, roster, at).await {
+        // A name may stand for several nodes, of which only some can admit this one yet.
+        let apply_at = async |address| match ask(host, cluster, roster, address).await?.1 {
+            Said::Refused(error) => Err(error),
+            said => Ok(said),
+        };
+        match try_each(&*cluster.names, at, apply_at).await {
             Ok(Said::Nodes(roll)) if let Some(node) = roll.number_of(roster.me().directory) => {
                 return Ok((node, roll));
             }
-            Ok(Said::Refused(error)) | Err(error)
-                if error.kind() == Kind::Invalid || error.code == Code::LimitReached =>
-            {
+            Err(error) if error.kind() == Kind::Invalid || error.code == Code::LimitReached => {
                 return Err(Error::new(
                     Code::InvalidSetting,
                     format!("cannot join the cluster at {at}: {}", error.message),
                 ));
             }
-            Ok(Said::Refused(error)) | Err(error) if tried % TELL_EVERY < cluster.join.len() => {
+            Err(error) if tried % TELL_EVERY < cluster.join.len() => {
                 tracing::warn!(%at, %error, "cannot join yet: --join takes the address that a running node has as its --peer");
             }
             _ => {}
@@ -170,51 +188,107 @@ pub(crate) async fn apply<H: Host>(
     Err(Error::new(Code::Closed, "the node was told to end"))
 }
 
-/// Asks around whenever this node may be out of date, until it ends. Ends it when it belongs to the cluster no more.
-pub(crate) async fn stay_in_touch<H: Host>(
+/// Sends inquiries whenever this node may be out of date. Ends the node when it belongs to the cluster no more.
+pub(crate) struct Inquirer<H: Host> {
     host: H,
     common: Common,
     peers: Rc<PeerSide<H>>,
     shard: Weak<Shard<H>>,
-) {
-    let Some(cluster) = &common.config.cluster else { return };
-    let mut asked = 0;
-    for turn in 0.. {
-        let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) else { return };
-        let Some(view) = shard.control().map(|control| control.view()) else { return };
+    /// Addresses from the latest response that the metadata here do not have. They count only once a node answers there.
+    hints: RefCell<Vec<Address>>,
+    /// Why the node must end, once a response has shown it.
+    fatal: RefCell<Option<String>>,
+}
+
+impl<H: Host> Inquirer<H> {
+    pub(crate) fn new(host: H, common: Common, peers: Rc<PeerSide<H>>, shard: Weak<Shard<H>>) -> Rc<Self> {
+        Rc::new(Inquirer { host, common, peers, shard, hints: RefCell::default(), fatal: RefCell::default() })
+    }
+
+    /// Sends at most one periodic inquiry a second, to one candidate after the other, until the node ends.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let Some(cluster) = &self.common.config.cluster else { return };
+        let mut asked = 0;
+        for turn in 0.. {
+            let Some(shard) = self.shard.upgrade().filter(|_| !self.common.handle.is_stopped()) else {
+                return;
+            };
+            let Some(view) = shard.control().map(|control| control.view()) else { return };
+            if let Some(message) =
+                self.fatal.take().or_else(|| is_out(&view, shard.node()).then(|| self.removed()))
+            {
+                return self.common.observer.failed(Error::new(Code::InvalidSetting, message));
+            }
+            let targets = self.targets(cluster, &shard, &view, turn);
+            drop(shard);
+            if !targets.is_empty() {
+                // In the background: an old address may drop packets, and must not delay the other candidates.
+                drop(self.host.spawn(self.clone().inquire(targets[asked % targets.len()], view)));
+                asked += 1;
+            }
+            self.host.sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// The addresses that are worth an inquiry now.
+    fn targets(
+        &self,
+        cluster: &ClusterConfig,
+        shard: &Shard<H>,
+        view: &MetadataView,
+        turn: usize,
+    ) -> Vec<SocketAddr> {
+        let me = shard.node();
         // One that does not vote never misses its leader.
-        let doubts = turn % DOUBT_EVERY == 0 && view.has_moves() && !shard.voters().contains(&shard.node());
-        let (me, is_led) = (shard.node(), shard.leader_of(GroupId::METADATA).is_some() && !doubts);
-        drop(shard);
+        let doubts = turn.is_multiple_of(DOUBT_EVERY) && view.has_moves() && !shard.voters().contains(&me);
+        // Until its new address is committed, it may hear a controller that it cannot reach.
+        let recorded = view.node(me).and_then(|own| own.peer_address());
+        let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
+        let is_led = shard.leader_of(GroupId::METADATA).is_some() && !doubts && !has_moved;
         // Those who are away may have given this node up, and gone on.
         let others = view.nodes().iter().filter(|node| node.id != me && (!is_led || node.away));
-        let told = cluster
-            .join
-            .iter()
-            .filter(|_| !is_led || (view.nodes().len() == 1 && turn < 2 * cluster.join.len()));
-        let known: Vec<&Address> = told.chain(others.filter_map(|node| node.peer_address())).collect();
-        let said = match known.get(asked % known.len().max(1)) {
-            _ if is_out(&view, me) => Some(Said::Removed),
-            Some(at) => ask(&host, cluster, peers.roster(), at).await.ok(),
-            None => None,
-        };
-        asked += usize::from(!known.is_empty());
-        let data = common.config.data.display();
-        let end = |message: String| common.observer.failed(Error::new(Code::InvalidSetting, message));
+        let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();
+        let hints = self.hints.borrow();
+        let seeds = cluster.join.iter().filter(|_| !is_led || is_new);
+        let all = seeds
+            .chain(hints.iter().filter(|_| !is_led))
+            .chain(others.filter_map(|node| node.peer_address()));
+        all.flat_map(|at| cluster.names.find_all(&at.host, at.port)).collect()
+    }
+
+    async fn inquire(self: Rc<Self>, address: SocketAddr, view: MetadataView) {
+        let Some(cluster) = &self.common.config.cluster else { return };
+        let Ok((who, said)) = ask(&self.host, cluster, self.peers.roster(), address).await else { return };
+        let reached = Address { host: address.ip().to_string(), port: address.port() };
+        self.peers.discover(cluster, &view, &who, reached);
         match said {
-            Some(Said::Removed) => {
-                return end(format!(
-                    "node {me} was removed from its cluster: to use this machine again, empty {data} and start it with --join"
-                ));
+            Said::Removed => drop(self.fatal.replace(Some(self.removed()))),
+            Said::Nodes(roll) if Some(roll.cluster) == self.peers.roster().me().cluster => {
+                let others =
+                    roll.nodes.iter().filter(|listed| Some(listed.node) != self.peers.roster().me().node);
+                let moved = others.filter_map(|Listed { node, address, .. }| {
+                    address.clone().filter(|address| {
+                        view.node(*node).and_then(|node| node.peer_address()) != Some(address)
+                    })
+                });
+                self.hints.replace(moved.collect());
+                self.peers.hear(roll);
             }
-            Some(Said::Nodes(roll)) if Some(roll.cluster) == peers.roster().me().cluster => peers.hear(roll),
-            Some(Said::Nodes(Roll { cluster, .. })) if view.nodes().len() == 1 => {
-                return end(format!(
+            Said::Nodes(Roll { cluster, .. }) if view.nodes().len() == 1 => {
+                let data = self.common.config.data.display();
+                self.fatal.replace(Some(format!(
                     "{data} is a cluster of its own, and cannot join cluster {cluster}: give this node an empty directory"
-                ));
+                )));
             }
             _ => {}
         }
-        host.sleep(LOOK_EVERY).await;
+    }
+
+    fn removed(&self) -> String {
+        let (me, data) =
+            (self.peers.roster().me().node.unwrap_or_default(), self.common.config.data.display());
+        format!(
+            "node {me} was removed from its cluster: to use this machine again, empty {data} and start it with --join"
+        )
     }
 }

@@ -3,6 +3,7 @@
 //! configuration.
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod assembly;
 pub mod backup;
 pub mod check;
@@ -23,8 +24,9 @@ pub mod simulated;
 mod stalls;
 mod word;
 
+pub use addresses::Names;
 pub use assembly::{Main, mains, run};
-pub use cluster::{ClusterConfig, Names};
+pub use cluster::ClusterConfig;
 pub use directory::{Found, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
 pub use flumen_engine::ShardStanding;
 pub use flumen_engine::metadata::Address;
@@ -79,6 +81,8 @@ pub trait Observer: Send + Sync + 'static {
     fn formatting(&self, done: u64, total: u64);
     /// Shards are being opened: how many are, and in all.
     fn recovering(&self, _done: usize, _total: usize) {}
+    /// The node cannot go on starting until other nodes of its cluster answer.
+    fn waiting_for_peers(&self) {}
     /// The node serves.
     fn ready(&self, listening: Listening);
     /// The node cannot go on: nothing more is acked, and the process must end.

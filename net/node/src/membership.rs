@@ -4,20 +4,21 @@
 use crate::Listening;
 use crate::assembly::Common;
 use crate::cluster::{self, ClusterConfig, identity, reached};
-use crate::join;
+use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerSide, keep_members, open_door};
 use crate::replace::give_numbers;
 use crate::word::Lines;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
-    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_MOVES, Init, Member, MetadataView,
+    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_MOVES, Init, Member, MetadataView, Outcome,
 };
 use flumen_io::Host;
 use flumen_io::local::LocalQueue;
-use flumen_log::superblock::Superblock;
+use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Superblock};
+use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
-use flumen_peers::Door;
+use flumen_peers::{Door, Roster};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub(crate) struct Membership<H: Host> {
 }
 
 struct Place<H: Host> {
+    config: ClusterConfig,
     peers: Rc<PeerSide<H>>,
     door: Rc<Door<H>>,
 }
@@ -66,12 +68,13 @@ impl<H: Host> Membership<H> {
         // Those who know this node from before call at once.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let door = open_door(host, common, cluster, peers.roster(), lines).await?;
+        common.observer.waiting_for_peers();
         let is_over = || common.handle.is_stopped();
         let superblock = cluster::join(host, &common.config, cluster, &peers, superblock, is_over).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
-        Ok(Membership { superblock, cluster: Some(Place { peers, door }) })
+        Ok(Membership { superblock, cluster: Some(Place { config: cluster.clone(), peers, door }) })
     }
 
     /// The directory as it is now.
@@ -100,6 +103,7 @@ impl<H: Host> Membership<H> {
         let Some(place) = &self.cluster else {
             return control.start_control(directory_id, directory_id, shards).await;
         };
+        common.observer.waiting_for_peers();
         let readers = place.peers.roster().clone();
         control.control_or_refuse()?.connect_readers(move |node| readers.features_of(node));
         let (common, superblock) = (common.clone(), self.superblock.clone());
@@ -111,16 +115,17 @@ impl<H: Host> Membership<H> {
             lines.clone(),
         );
         drop(host.spawn(keep));
-        let (shard, way) = (Rc::downgrade(control), Rc::downgrade(router));
-        drop(host.spawn(join::stay_in_touch(
-            host.clone(),
-            common.clone(),
-            place.peers.clone(),
-            shard.clone(),
-        )));
-        place
-            .door
-            .connect_clerk(move |who, question| join::answer(shard.clone(), way.clone(), who, question));
+        let shard = Rc::downgrade(control);
+        drop(
+            host.spawn(Inquirer::new(host.clone(), common.clone(), place.peers.clone(), shard.clone()).run()),
+        );
+        let handler = Rc::new(InquiryHandler {
+            cluster: place.config.clone(),
+            peers: Rc::downgrade(&place.peers),
+            shard,
+            router: Rc::downgrade(router),
+        });
+        place.door.connect_clerk(move |who, question| handler.clone().answer(who, question));
         let roster = place.peers.roster().clone();
         drop(host.spawn(give_numbers(host.clone(), common.clone(), router.clone(), roster)));
         drop(host.spawn(give_birth(
@@ -227,11 +232,15 @@ async fn propose_birth<H: Host>(
     if superblock.member.as_ref().is_some_and(|member| member.known.len() == 1) {
         // By itself; it may have been alone before, with topics.
         let Superblock { directory_id, shards, .. } = *superblock;
-        shard.command(&Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now))).await?;
-        return shard
-            .command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | FEATURE_MOVES })
-            .await
-            .map(drop);
+        let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
+        let was_empty = matches!(shard.command(&init).await?, Outcome::Born);
+        // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
+        let features = if was_empty { FEATURES_BEFORE_WRITE_ONCE } else { FEATURE_MOVES };
+        shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
+        if was_empty {
+            drop(host.spawn(finalize_when_grown(host.clone(), peers.roster().clone(), Rc::downgrade(shard))));
+        }
+        return Ok(());
     }
     let met = cluster::meet_all(host, cluster, peers.roster()).await?;
     // One that votes already must not be another one under the same number.
@@ -248,12 +257,42 @@ async fn propose_birth<H: Host>(
     }
     let others = met.into_iter().map(|(node, (_, who))| (node, who));
     let all: BTreeMap<NodeId, _> = others.chain([(shard.node(), peers.roster().me())]).collect();
+    let is_one_release = all.values().all(|who| who.features_known == FEATURES_KNOWN);
     let members = all.into_iter().map(|(id, who)| Member {
         id,
         directory: who.directory,
         shards: who.shards,
         batch_bytes_max: who.batch_bytes_max,
     });
-    let init = Init::cluster(superblock.cluster_id, members.collect(), now);
+    let mut init = Init::cluster(superblock.cluster_id, members.collect(), now);
+    if is_one_release {
+        // Finalizing a feature later needs every node, and a new cluster has no release to go back to.
+        init.features |= FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
+    }
     shard.command(&Command::Init(init)).await.map(|_| ())
+}
+
+/// Turns on all features of a cluster that this node started with an empty directory, once it has three nodes. Does nothing if a
+/// node of another release joins before that.
+async fn finalize_when_grown<H: Host>(host: H, roster: Rc<Roster>, shard: Weak<Shard<H>>) {
+    while let Some(shard) = shard.upgrade() {
+        let view = shard.view();
+        let mut others = view.nodes().iter().filter(|node| node.id != shard.node());
+        let is_mixed =
+            others.any(|node| roster.features_of(node.id).is_some_and(|known| known != FEATURES_KNOWN));
+        if is_mixed || shard.unfinalized().next().is_none() {
+            return;
+        }
+        let known = view.nodes().iter().filter(|node| roster.features_of(node.id).is_some());
+        if known.filter(|node| node.id != shard.node()).count() + 1 >= REPLICAS_MAX {
+            let features = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
+            // The controller may be another node by now.
+            if let Some(control) = shard.control() {
+                let _ = control.wishes().try_push(Command::FinalizeFeatures { features });
+            }
+            return;
+        }
+        drop(shard);
+        host.sleep(AGAIN).await;
+    }
 }

@@ -1,18 +1,19 @@
 //! The other nodes of a cluster, as one core deals with them: messages of groups leave and come over the links of its shards,
 //! requests over links of its own. Where the others are is found out on the first core, and told to all.
 
+use crate::addresses::Discovered;
 use crate::assembly::Common;
 use crate::cluster::{ClusterConfig, identity};
 use crate::join::{Listed, Roll};
 use crate::word::{Lines, Word};
 use bytes::Bytes;
 use flumen_cores::{GroupImage, MissingRecords, Request, Router};
-use flumen_engine::metadata::MetadataView;
+use flumen_engine::metadata::{Address, MetadataView};
 use flumen_engine::{Answer, Peers, Records, Shard, Sources};
 use flumen_io::Host;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
-use flumen_peers::{Asker, Audience, Door, Handoff, Links, Member, Roster};
+use flumen_peers::{Asker, Audience, Door, Handoff, Identity, Links, Member, Roster};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,13 +32,15 @@ pub(crate) struct PeerSide<H: Host> {
     own: RefCell<Option<Rc<Links<H>>>>,
     /// The newest that another node has said of who the nodes are.
     heard: RefCell<Roll>,
+    discovered: RefCell<Discovered>,
 }
 
 impl<H: Host> PeerSide<H> {
     /// Knows who this node is, and nobody else.
     pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerSide<H> {
         let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
-        PeerSide { roster, links: RefCell::default(), own: RefCell::default(), heard: RefCell::default() }
+        let (links, own, heard, discovered) = Default::default();
+        PeerSide { roster, links, own, heard, discovered }
     }
 
     pub(crate) fn roster(&self) -> &Rc<Roster> {
@@ -71,7 +74,7 @@ impl<H: Host> PeerSide<H> {
 
     /// Learns who the others are, and where; and which features the cluster has finalized, which all must be able to read.
     pub(crate) fn learn(&self, members: &[(NodeId, Member)], finalized: u64) {
-        self.roster.set_members(members.iter().copied());
+        self.roster.set_members(members.iter().cloned());
         self.roster.need(finalized & !FEATURES_OF_MEMBERS);
     }
 
@@ -80,6 +83,24 @@ impl<H: Host> PeerSide<H> {
         if roll.version > self.heard.borrow().version {
             self.heard.replace(roll);
         }
+    }
+
+    /// Records the address of a node that has just proven its identity, if it is a member and the metadata have another one.
+    pub(crate) fn discover(&self, cluster: &ClusterConfig, view: &MetadataView, who: &Identity, at: Address) {
+        let me = self.roster.me();
+        let node = who.node.filter(|_| who.cluster == me.cluster && who.node != me.node);
+        if let Some(node) = node.and_then(|id| view.node(id)).filter(|node| node.directory == who.directory) {
+            self.discovered.borrow_mut().note(&*cluster.names, node, at);
+        }
+    }
+
+    /// The nodes as this one knows them, with the addresses that it has discovered.
+    pub(crate) fn roll_with_discovered(&self, view: &MetadataView) -> Roll {
+        let (mut roll, discovered) = (Roll::of(view), self.discovered.borrow());
+        for listed in &mut roll.nodes {
+            listed.address = discovered.get(listed.node).cloned().or(listed.address.take());
+        }
+        roll
     }
 
     /// Where the nodes are. This one is among them: a partition may move from one of its shards to another.
@@ -101,20 +122,28 @@ impl<H: Host> PeerSide<H> {
                 address: None,
             }));
         }
+        let mut discovered = self.discovered.borrow_mut();
+        discovered.prune(view);
         let found = nodes.into_iter().filter_map(|Listed { node, directory, is_later, address }| {
-            let address = match (Some(node) == self.roster.me().node, cluster.listen) {
+            let addresses = match (Some(node) == self.roster.me().node, cluster.listen) {
                 (true, any) if any.ip().is_unspecified() => {
-                    SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())
+                    vec![SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())]
                 }
-                (true, own) => own,
-                // What this start was told is newer than what the other one said at its last start.
-                (false, _) => cluster
-                    .members
-                    .get(&node)
-                    .or(address.as_ref())
-                    .and_then(|at| cluster.names.find(&at.host, at.port))?,
+                (true, own) => vec![own],
+                (false, _) => {
+                    // What this start was told is newer than what the other one said at its last start.
+                    let known = cluster.members.get(&node).or(address.as_ref());
+                    let candidates = discovered.get(node).into_iter().chain(known);
+                    let mut all = Vec::new();
+                    for address in candidates.flat_map(|at| cluster.names.find_all(&at.host, at.port)) {
+                        if !all.contains(&address) {
+                            all.push(address);
+                        }
+                    }
+                    all
+                }
             };
-            Some((node, Member { directory, is_later, address }))
+            (!addresses.is_empty()).then_some((node, Member { directory, is_later, addresses }))
         });
         found.collect()
     }

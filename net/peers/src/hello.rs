@@ -62,6 +62,7 @@ pub async fn recognize<H: Host>(
 }
 
 /// Puts a question to the clerk of the node at an address, whatever cluster that is in: see [`crate::Door::connect_clerk`].
+/// Returns which node answered, and its response.
 ///
 /// # Errors
 /// As [`introduce`]; [`Code::Closed`] while it has no clerk.
@@ -70,15 +71,16 @@ pub async fn inquire<H: Host>(
     roster: &Roster,
     address: SocketAddr,
     question: &[u8],
-) -> Result<Bytes> {
-    let Called { stream, unread, .. } = call(host, roster, &roster.me(), address, Purpose::Inquiry).await?;
+) -> Result<(Identity, Bytes)> {
+    let Called { stream, identity, unread, .. } =
+        call(host, roster, &roster.me(), address, Purpose::Inquiry).await?;
     let answer = in_time(host, async {
         say(&stream, question).await?;
         hear(&stream, unread).await
     })
     .await;
     let _ = stream.shutdown(std::net::Shutdown::Both);
-    answer
+    Ok((identity, answer?))
 }
 
 /// Gives up an inquiry that takes too long.
@@ -105,24 +107,33 @@ pub(crate) async fn hear<S: Stream>(stream: &S, unread: BytesMut) -> Result<Byte
     received.take(stream, bytes).await
 }
 
-/// Connects to the shard of a member. Beside the stream comes what the other end has said behind its hello.
+/// Connects to the shard of a member at one of its addresses; after a failure, the next attempt uses another one. Beside the stream
+/// comes what the other end has said behind its hello.
 pub(crate) async fn connect<H: Host>(
     host: &H,
     roster: &Roster,
     node: NodeId,
-    member: Member,
+    (member, address): (&Member, SocketAddr),
     shard: ShardId,
 ) -> Result<(H::Stream, BytesMut)> {
-    let Called { stream, identity: found, unread, .. } =
-        call(host, roster, &roster.me(), member.address, Purpose::Link(shard)).await?;
-    if found.node != Some(node) || found.directory != member.directory {
-        let who = found.node.map_or("a node without a number".into(), |node| format!("node {node}"));
-        return Err(refused(format!(
-            "{who} with data directory {} answers at {}, where node {node} with {} should be: check its peers' address",
-            found.directory, member.address, member.directory
-        )));
-    }
-    Ok((stream, unread))
+    let error = match call(host, roster, &roster.me(), address, Purpose::Link(shard)).await {
+        Ok(Called { stream, identity, unread, .. })
+            if identity.node == Some(node) && identity.directory == member.directory =>
+        {
+            return Ok((stream, unread));
+        }
+        Ok(Called { identity: found, .. }) => {
+            let who = found.node.map_or("a node without a number".into(), |node| format!("node {node}"));
+            refused(format!(
+                "{who} with data directory {} answers at {address}, where node {node} with {} should be: check its peers' address",
+                found.directory, member.directory
+            ))
+        }
+        Err(error) => error,
+    };
+    let is_in_use = roster.note_unreached(node, address);
+    // A refusal at an address that the node may never have used does not show that its process has ended.
+    Err(if error.code == ENDED && !is_in_use { closed(error.message) } else { error })
 }
 
 /// Who answers a call.
@@ -150,6 +161,7 @@ async fn call<H: Host>(
         })?;
         let (identity, is_later, unread) = greet(host, roster, me, &stream, purpose).await?;
         roster.note_features(&identity);
+        roster.note_reached(&identity, address);
         Ok(Called { stream, identity, is_later, unread })
     };
     let limit = Duration::from_millis(PEER_HELLO_MS_MAX);

@@ -6,6 +6,7 @@ use crate::frame::{self, RECEIVE_BYTES, Received};
 use crate::hello;
 use crate::links::Links;
 use crate::outgoing::Outgoing;
+use crate::roster::Member;
 use bytes::Bytes;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_io::{Host, Mono, Stream};
@@ -15,6 +16,7 @@ use flumen_model::node::limits::{
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
 use flumen_replication::Message;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +26,9 @@ const SIGNS_BYTES: usize = 256;
 
 /// So often it is tried again after a break when there is nothing to say.
 const KNOCKS: u32 = 5;
+
+/// Recent failures that are not logged again. Each address of a node fails with a message of its own.
+const REASONS_KEPT: usize = 8;
 
 /// See the head of this file.
 pub(crate) struct Link {
@@ -90,7 +95,7 @@ impl Link {
 
     async fn run<H: Host>(self: Rc<Self>, links: Rc<Links<H>>) {
         let mut pause_ms = PEER_PAUSE_MS_MIN;
-        let mut told = String::new();
+        let mut told = VecDeque::new();
         // When a connection has broken it is looked what became of the node, also by who has nothing to say.
         let mut knocks = 0;
         loop {
@@ -118,9 +123,10 @@ impl Link {
                 told.clear();
             }
             // The same reason again and again would fill a log.
-            if told != error.message {
+            if !told.contains(&error.message) {
                 tracing::warn!(node = %self.node, shard = %self.shard, %error, "no link to another node");
-                told = error.message;
+                told.truncate(REASONS_KEPT - 1);
+                told.push_front(error.message);
             }
             links.audience.cut(self.node, self.shard, linked_since.is_some());
             let has_ended = error.code == ENDED && !links.is_called_by(self.node);
@@ -144,8 +150,9 @@ impl Link {
     async fn speak<H: Host>(self: &Rc<Self>, links: &Rc<Links<H>>) -> Result<()> {
         let stranger =
             || Error::new(Code::InvalidRequest, format!("node {} is no member of this cluster", self.node));
-        let member = links.roster.member(self.node).ok_or_else(stranger)?;
-        let connecting = hello::connect(&links.host, &links.roster, self.node, member, self.shard);
+        let (member, address) = links.roster.route(self.node).ok_or_else(stranger)?;
+        let connecting =
+            hello::connect(&links.host, &links.roster, self.node, (&member, address), self.shard);
         let (stream, unread) = match select2(connecting, links.closing.notified()).await {
             Either::Left(stream) => stream?,
             Either::Right(()) => return Ok(()),
@@ -164,7 +171,9 @@ impl Link {
         drop(links.host.spawn(async move {
             let may_hear = || {
                 let known = of.roster.features_of(link.node).unwrap_or_default();
-                of.roster.member(link.node) == Some(member) && of.roster.keeps_up(known)
+                let is_same =
+                    |now: Member| now.directory == member.directory && now.addresses.contains(&address);
+                of.roster.member(link.node).is_some_and(is_same) && of.roster.keeps_up(known)
             };
             link.keep(&of.host, &at, may_hear).await;
         }));

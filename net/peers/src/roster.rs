@@ -28,14 +28,23 @@ pub struct Identity {
 }
 
 /// Another node, as the cluster knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The data directory that the number belongs to. A node that comes with another one has lost its disk.
     pub directory: Uuid,
     /// The cluster was there before the directory, which took the number of a lost one over.
     pub is_later: bool,
-    /// Where it listens for peers.
-    pub address: SocketAddr,
+    /// Where it may listen for peers, the most likely address first.
+    pub addresses: Vec<SocketAddr>,
+}
+
+/// Which of a member's addresses the links of a core use.
+#[derive(Clone, Copy, Debug, Default)]
+struct Route {
+    /// The address for the next connection attempt.
+    next: Option<SocketAddr>,
+    /// The address at which the member last answered.
+    confirmed: Option<SocketAddr>,
 }
 
 /// Shared by the door and the links of one core.
@@ -47,6 +56,7 @@ pub struct Roster {
     claims: RefCell<BTreeMap<NodeId, Identity>>,
     /// What members can read, as they said when they last connected.
     features: RefCell<BTreeMap<NodeId, u64>>,
+    routes: RefCell<BTreeMap<NodeId, Route>>,
     secret: Option<Secret>,
 }
 
@@ -54,7 +64,7 @@ impl Roster {
     /// Knows nobody yet.
     pub fn new(me: Identity, secret: Option<Secret>) -> Roster {
         let (members, claims, features) = (RefCell::default(), RefCell::default(), RefCell::default());
-        Roster { me: Cell::new(me), members, claims, features, secret }
+        Roster { me: Cell::new(me), members, claims, features, routes: RefCell::default(), secret }
     }
 
     /// This node.
@@ -97,7 +107,39 @@ impl Roster {
 
     /// A member.
     pub fn member(&self, node: NodeId) -> Option<Member> {
-        self.members.borrow().get(&node).copied()
+        self.members.borrow().get(&node).cloned()
+    }
+
+    /// A member, and the address at which to call it next.
+    pub(crate) fn route(&self, node: NodeId) -> Option<(Member, SocketAddr)> {
+        let member = self.member(node)?;
+        let next = self.routes.borrow().get(&node).and_then(|route| route.next);
+        let address =
+            next.filter(|next| member.addresses.contains(next)).or(member.addresses.first().copied())?;
+        Some((member, address))
+    }
+
+    /// Records that a node answered at an address.
+    pub(crate) fn note_reached(&self, who: &Identity, address: SocketAddr) {
+        if let Some(node) = who.node.filter(|_| self.is_member(who)) {
+            self.routes.borrow_mut().insert(node, Route { next: Some(address), confirmed: Some(address) });
+        }
+    }
+
+    /// Moves on to a member's next address after a failed attempt. Returns whether the member is known to use the failed one.
+    pub(crate) fn note_unreached(&self, node: NodeId, failed: SocketAddr) -> bool {
+        let Some((Member { addresses, .. }, current)) = self.route(node) else { return false };
+        let mut routes = self.routes.borrow_mut();
+        let route = routes.entry(node).or_default();
+        if current == failed {
+            route.next = addresses.iter().skip_while(|address| **address != failed).nth(1).copied();
+        }
+        addresses == [failed] || route.confirmed == Some(failed)
+    }
+
+    /// Whether a node belongs to this cluster, with the directory that its number is known with.
+    fn is_member(&self, who: &Identity) -> bool {
+        who.cluster == self.me().cluster && self.check_member(who).is_ok()
     }
 
     /// Who wants the number of a member whose directory he does not have, since the last call. He knows the secret, and has no

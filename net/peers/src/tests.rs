@@ -160,7 +160,11 @@ impl<H: Host> Node<H> {
     fn as_member(&self) -> (NodeId, Member) {
         (
             self.id,
-            Member { directory: self.roster.me().directory, is_later: false, address: self.door.address() },
+            Member {
+                directory: self.roster.me().directory,
+                is_later: false,
+                addresses: vec![self.door.address()],
+            },
         )
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long an answer is good for.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
-type Known = Arc<Mutex<BTreeMap<String, Option<IpAddr>>>>;
+type Known = Arc<Mutex<BTreeMap<String, Vec<IpAddr>>>>;
 
 /// See the head of this file.
 #[derive(Debug)]
@@ -32,18 +32,32 @@ impl Resolver {
 
 impl Names for Resolver {
     fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
+        self.find_all(host, port).first().copied()
+    }
+
+    fn find_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
         if let Ok(ip) = host.parse() {
-            return Some(SocketAddr::new(ip, port));
+            return vec![SocketAddr::new(ip, port)];
         }
         // Held for a look into a table, never while a name is asked for.
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match known.get(host) {
-            Some(ip) => ip.map(|ip| SocketAddr::new(ip, port)),
+            Some(ips) => ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
             None => {
-                known.insert(host.to_owned(), None);
+                known.insert(host.to_owned(), Vec::new());
                 let _ = self.more.lock().unwrap_or_else(PoisonError::into_inner).send(());
-                None
+                Vec::new()
             }
+        }
+    }
+}
+
+/// Takes the result of a lookup. Known addresses keep their order, so that round-robin DNS changes nothing.
+fn update(known: &mut Vec<IpAddr>, found: &[IpAddr]) {
+    known.retain(|ip| found.is_empty() || found.contains(ip));
+    for ip in found {
+        if !known.contains(ip) {
+            known.push(*ip);
         }
     }
 }
@@ -56,11 +70,7 @@ fn look(known: &Known, wake: &Receiver<()>) {
             let Ok(found) = (name.as_str(), 0).to_socket_addrs() else { continue };
             let found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
             let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
-            let old = known.entry(name).or_default();
-            // One of several that still holds is as good as another.
-            if !old.is_some_and(|old| found.contains(&old)) {
-                *old = found.first().copied().or(*old);
-            }
+            update(known.entry(name).or_default(), &found);
         }
         if let Err(RecvTimeoutError::Disconnected) = wake.recv_timeout(LOOK_AGAIN) {
             return;
@@ -72,6 +82,18 @@ fn look(known: &Known, wake: &Receiver<()>) {
 mod tests {
     use super::*;
     use std::time::Instant;
+
+    #[test]
+    fn every_address_of_a_name_is_kept_in_a_stable_order() {
+        let [v6, v4, other] = ["::1", "127.0.0.1", "127.0.0.2"].map(|ip| ip.parse().expect("an address"));
+        let mut known = Vec::new();
+        for found in [&[v6, v4, v4][..], &[v4, v6], &[]] {
+            update(&mut known, found);
+            assert_eq!(known, [v6, v4]);
+        }
+        update(&mut known, &[other, v4]);
+        assert_eq!(known, [v4, other]);
+    }
 
     #[test]
     fn a_name_is_found_soon_and_without_waiting_for_it() {

@@ -8,7 +8,7 @@ use sd_notify::NotifyState;
 use std::fmt;
 use std::io::IsTerminal;
 use std::mem::{Discriminant, discriminant};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// How often systemd is told.
@@ -36,6 +36,7 @@ impl Count {
 pub(super) struct Work {
     formatted: Count,
     recovered: Count,
+    needs_peers: AtomicBool,
 }
 
 impl Work {
@@ -47,9 +48,14 @@ impl Work {
         self.recovered.set(done, total);
     }
 
+    pub(super) fn waiting_for_peers(&self) {
+        self.needs_peers.store(true, Relaxed);
+    }
+
     fn stage(&self) -> Stage {
         let read = |Count(done, total): &Count| (done.load(Relaxed), total.load(Relaxed));
         match (read(&self.recovered), read(&self.formatted)) {
+            ((done, total), _) if done == total && self.needs_peers.load(Relaxed) => Stage::WaitingForPeers,
             ((done, total @ 1..), _) => Stage::Recovering { done, total },
             (_, (done, total @ 1..)) => Stage::Formatting { done, total },
             _ => Stage::Beginning,
@@ -63,12 +69,14 @@ enum Stage {
     Beginning,
     Formatting { done: u64, total: u64 },
     Recovering { done: u64, total: u64 },
+    WaitingForPeers,
 }
 
 impl fmt::Display for Stage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Stage::Beginning => write!(f, "starting"),
+            Stage::WaitingForPeers => write!(f, "waiting for the other nodes of the cluster"),
             Stage::Formatting { done, total } => {
                 write!(f, "formatting a new directory: {} of {}", units::bytes(done), units::bytes(total))
             }
@@ -123,6 +131,8 @@ impl Progress {
                     let bar = bar.get_or_insert_with(|| progress::share("starting"));
                     bar.set_position((done as f64 / total as f64 * progress::SHARE_MAX as f64) as u64);
                     bar.set_message(stage.to_string());
+                } else if let Some(bar) = bar {
+                    bar.set_message(stage.to_string());
                 }
             }
             Reader::Log if is_time => {
@@ -172,5 +182,17 @@ mod tests {
         assert_eq!(work.stage().to_string(), "formatting a new directory: 1.5 GiB of 4.0 GiB");
         work.recovering(0, 4);
         assert_eq!(work.stage().to_string(), "recovering: 0 of 4 shards ready");
+    }
+
+    #[test]
+    fn a_node_that_needs_its_peers_is_waiting_whenever_it_has_no_local_work() {
+        let work = Work::default();
+        work.formatting(4, 4);
+        work.waiting_for_peers();
+        assert_eq!(work.stage(), Stage::WaitingForPeers);
+        work.recovering(1, 2);
+        assert_eq!(work.stage(), Stage::Recovering { done: 1, total: 2 });
+        work.recovering(2, 2);
+        assert_eq!(work.stage(), Stage::WaitingForPeers);
     }
 }

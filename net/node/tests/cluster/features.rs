@@ -1,22 +1,25 @@
 //! Features that every node must be able to read before the cluster takes them on. One that is killed is played by this test, with
-//! its number and its directory's id: it says that it can read as little as the first release with clusters did.
+//! its number and its directory's id: it says that it cannot read queues.
 
-use super::each;
+use super::each_unstarted;
 use crate::nodes::{Nodes, PEERS, SECRET};
 use bytes::Bytes;
 use flumen_cores::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
 use flumen_io::Host;
 use flumen_io::mem::MemHost;
-use flumen_log::superblock::Feature;
+use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{GroupId, NodeId, Result, ShardId};
 use flumen_node::Secret;
-use flumen_peers::{Audience, Identity, Links, Member, Roster, introduce, recognize};
+use flumen_peers::{Audience, Door, Identity, Links, Member, Roster, introduce, recognize};
 use flumen_replication::{Message, ReplicaId};
+use flumen_wire::CreateTopicRequest;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const QUEUES: u64 = Feature::Queues as u64;
+const MOVES: u64 = Feature::Moves as u64;
+const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
 struct Ears(Weak<Router<MemHost>>);
 
@@ -65,32 +68,100 @@ fn has_taken_on(nodes: &Nodes, node: usize) -> bool {
     })
 }
 
+fn stranger(features_known: u64) -> Identity {
+    Identity {
+        cluster: None,
+        node: None,
+        directory: Default::default(),
+        shards: 1,
+        batch_bytes_max: 1 << 20,
+        features_needed: 0,
+        features_known,
+    }
+}
+
+impl Nodes {
+    async fn identity_of(&self, node: usize) -> Identity {
+        let roster = Roster::new(stranger(u64::MAX), Some(Secret::from_file(SECRET).unwrap()));
+        introduce(&self.host, &roster, self.machine(node).address(PEERS)).await.unwrap()
+    }
+
+    /// Grows a cluster of three from a directory that has served alone. It turns features on only when they are used.
+    pub async fn grow_from_used_directory(&self) {
+        self.start_with(0, |config| config.cluster = None);
+        self.wait_ready().await;
+        self.kill(0);
+        self.grow_to(3).await;
+    }
+}
+
+#[test]
+fn a_cluster_of_empty_nodes_of_one_release_has_all_features_and_creates_a_queue_while_a_node_is_down() {
+    for is_grown in [false, true] {
+        each_unstarted(1, move |nodes| async move {
+            match is_grown {
+                true => nodes.grow_to(3).await,
+                false => (0..3).for_each(|node| nodes.start(node)),
+            }
+            nodes.wait_ready().await;
+            nodes.kill(2);
+            nodes.host.sleep(Duration::from_secs(6)).await;
+            let settings = vec![("queue".to_owned(), "true".to_owned())];
+            nodes
+                .insist(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings })
+                .await
+                .unwrap();
+            assert_eq!(nodes.identity_of(0).await.features_needed, ALL);
+        });
+    }
+}
+
+#[test]
+fn a_cluster_formed_with_a_node_of_an_older_release_starts_without_features() {
+    each_unstarted(1, |nodes| async move {
+        (0..2).for_each(|node| nodes.start(node));
+        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_WRITE_ONCE;
+        let directory = flumen_model::TopicId::from_random(7).0;
+        let old = Identity { node: Some(NodeId(3)), directory, ..stranger(features_known) };
+        let roster = Rc::new(Roster::new(old, Some(Secret::from_file(SECRET).unwrap())));
+        let address = nodes.machine(2).address(PEERS);
+        let _old = nodes.machine(2).start(|_| {
+            let secret = Secret::from_file(SECRET).unwrap();
+            vec![move |host: MemHost| async move {
+                let roster = Rc::new(Roster::new(old, Some(secret)));
+                Door::open(host, roster, address, drop).await.unwrap().run().await;
+            }]
+        });
+        nodes.wait_ready().await;
+        nodes.host.sleep(Duration::from_secs(1)).await;
+        let first = introduce(&nodes.host, &roster, nodes.machine(0).address(PEERS)).await.unwrap();
+        assert_eq!(first.features_needed, 0);
+    });
+}
+
+#[test]
+fn a_new_cluster_of_fewer_than_three_nodes_still_admits_release_0_1_0() {
+    each_unstarted(1, |nodes| async move {
+        nodes.grow_to(2).await;
+        assert_eq!(nodes.identity_of(0).await.features_needed, FEATURES_BEFORE_WRITE_ONCE);
+    });
+}
+
 #[test]
 fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot() {
-    each(2, |nodes| async move {
+    each_unstarted(2, |nodes| async move {
+        nodes.grow_from_used_directory().await;
         let controller = nodes.leaders().await.0.unwrap();
         let third = (controller + 1 + (nodes.host.entropy() % 2) as usize) % 3;
-        let stranger = Identity {
-            cluster: None,
-            node: None,
-            directory: Default::default(),
-            shards: 1,
-            batch_bytes_max: 1 << 20,
-            features_needed: 0,
-            features_known: u64::MAX,
-        };
-        let stranger = Roster::new(stranger, Some(Secret::from_file(SECRET).unwrap()));
-        let who = async |node: usize| {
-            introduce(&nodes.host, &stranger, nodes.machine(node).address(PEERS)).await.unwrap()
-        };
+        let who = async |node: usize| nodes.identity_of(node).await;
         let (there, today) = (who(controller).await, who(third).await);
-        assert_eq!((today.features_needed, today.features_known & QUEUES), (0, QUEUES));
+        assert_eq!((today.features_needed, today.features_known & QUEUES), (MOVES, QUEUES));
         let address = nodes.machine(controller).address(PEERS);
-        let place = Member { directory: there.directory, is_later: false, address };
+        let place = Member { directory: there.directory, is_later: false, addresses: vec![address] };
         let place = (there.node.unwrap(), place);
 
         nodes.kill(third);
-        let old = Played::start(&nodes, Identity { features_known: 0, ..today }, place);
+        let old = Played::start(&nodes, Identity { features_known: MOVES, ..today }, place.clone());
         let said = old.finalize(QUEUES).await.unwrap_err().message;
         let third_id = third + 1;
         assert_eq!(said, format!("node {third_id} runs a release that cannot read queues: upgrade it first"));
@@ -114,12 +185,12 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
         let cluster = today.cluster.unwrap();
         let refused = recognize(&nodes.host, &old.roster, address, cluster).await.unwrap_err().message;
         assert_eq!(refused, "the cluster uses features 0x8: upgrade this node, which lacks them");
-        assert_eq!(recognize(&nodes.host, &new.roster, address, cluster).await, Ok(false));
+        assert_eq!(recognize(&nodes.host, &new.roster, address, cluster).await, Ok(third != 0));
 
         (0..3).for_each(|node| nodes.kill(node));
         (0..3).for_each(|node| nodes.start(node));
         nodes.wait_ready().await;
-        assert_eq!(who(third).await.features_needed, QUEUES, "a start forgets nothing");
+        assert_eq!(who(third).await.features_needed, MOVES | QUEUES, "a start forgets nothing");
         nodes.create("orders", 1, -1).await;
     });
 }

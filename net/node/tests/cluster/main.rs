@@ -5,6 +5,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod addresses;
 mod backup;
 mod client;
 mod disks;
@@ -39,12 +40,24 @@ fn seeds(few: u64) -> std::ops::Range<u64> {
 
 /// Runs `script` beside three nodes that have formed a cluster, for each seed anew.
 fn each<F: Future<Output = ()> + 'static>(few: u64, script: impl Fn(Rc<Nodes>) -> F + Copy + 'static) {
+    each_unstarted(few, move |nodes| async move {
+        (0..3).for_each(|node| nodes.start(node));
+        nodes.wait_ready().await;
+        script(nodes).await;
+    });
+}
+
+/// Runs `script` beside machines on which no node runs yet, once for each seed.
+fn each_unstarted<F: Future<Output = ()> + 'static>(
+    few: u64,
+    script: impl Fn(Rc<Nodes>) -> F + Copy + 'static,
+) {
     for seed in seeds(few) {
         let cluster = MemCluster::new();
         cluster.set_story(std::env::var("FLUMEN_STORY").is_ok());
         let _last = Last { seed, cluster: cluster.clone() };
         let shared = cluster.clone();
-        let run = cluster.run(seed, move |host| async move { script(Nodes::form(host, shared).await).await });
+        let run = cluster.run(seed, move |host| script(Nodes::new(host, shared)));
         run.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         cluster.scrap();
     }

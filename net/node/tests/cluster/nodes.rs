@@ -38,13 +38,17 @@ pub const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Every host is an address.
+/// Every host name is its addresses, joined by `+`.
 #[derive(Debug)]
 struct Literal;
 
 impl Names for Literal {
     fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
-        Some(SocketAddr::new(host.parse().ok()?, port))
+        self.find_all(host, port).first().copied()
+    }
+
+    fn find_all(&self, host: &str, port: u16) -> Vec<SocketAddr> {
+        host.split('+').filter_map(|ip| Some(SocketAddr::new(ip.parse().ok()?, port))).collect()
     }
 }
 
@@ -116,22 +120,19 @@ fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
 }
 
 impl Nodes {
-    /// Forms a cluster of three empty directories.
-    pub async fn form(host: MemHost, cluster: MemCluster) -> Rc<Nodes> {
+    /// Machines with empty disks.
+    pub fn new(host: MemHost, cluster: MemCluster) -> Rc<Nodes> {
         let machine = |number: u8| cluster.machine(&format!("node-{number}"), [10, 0, 0, number].into());
         let machines = (1..=MACHINES as u8).map(machine).collect();
         let lives = RefCell::new((0..MACHINES).map(|_| None).collect());
-        let nodes = Rc::new(Nodes {
+        Rc::new(Nodes {
             host,
             cluster,
             avoided: Cell::default(),
             within: Cell::new(WELL_WITHIN),
             machines,
             lives,
-        });
-        (0..3).for_each(|node| nodes.start(node));
-        nodes.wait_ready().await;
-        nodes
+        })
     }
 
     pub fn machine(&self, node: usize) -> &ClusterMachine {

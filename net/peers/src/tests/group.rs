@@ -80,7 +80,11 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
             let member = |(node, (_, _, door, roster)): (u32, &(_, _, Rc<Door<_>>, Rc<Roster>))| {
                 (
                     NodeId(node),
-                    Member { directory: roster.me().directory, is_later: false, address: door.address() },
+                    Member {
+                        directory: roster.me().directory,
+                        is_later: false,
+                        addresses: vec![door.address()],
+                    },
                 )
             };
             let members: Vec<_> = (1..).zip(&nodes).map(member).collect();

@@ -73,8 +73,8 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         speak().await;
         // As a firewall that begins to refuse connections to a node that lives.
         let (id, member) = two.as_member();
-        let refused = SocketAddr::new(member.address.ip(), 1);
-        one.roster.set_members([(id, Member { address: refused, ..member })]);
+        let refused = SocketAddr::new(member.addresses[0].ip(), 1);
+        one.roster.set_members([(id, Member { addresses: vec![refused], ..member })]);
         until(&host, "its address is tried in vain", || one.ears.cuts.get() > 3).await;
         assert!(one.ears.ended.borrow().is_empty(), "its own connection is still there");
         acquaint(&nodes);
@@ -87,6 +87,26 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         let took = host.now().since(began);
         // A node that closes in order ends what it hears with the next sign of life.
         assert!(took < Duration::from_millis(PEER_SIGN_MS + 100), "{took:?}");
+    });
+}
+
+#[test]
+fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_the_node_has_ended() {
+    run(4, |host| async move {
+        let nodes = cluster(&host, 3).await;
+        let [one, two, three] = &nodes[..] else { panic!("three") };
+        let (id, mut member) = two.as_member();
+        let refused = SocketAddr::new(member.addresses[0].ip(), 1);
+        member.addresses.splice(..0, [refused, three.door.address()]);
+        one.roster.set_members([(id, member)]);
+        let is_heard = || {
+            one.send(two, [heartbeat(1)]);
+            !two.ears.heard.borrow().is_empty()
+        };
+        until(&host, "the last address is used", is_heard).await;
+        assert!(one.ears.ended.borrow().is_empty() && three.ears.heard.borrow().is_empty());
+        two.close();
+        until(&host, "the end is reported", || *one.ears.ended.borrow() == [id]).await;
     });
 }
 
@@ -104,7 +124,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
             let send = move |handoff| assert!(to_core.try_send(handoff).is_ok());
             let door = Door::open(host.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
             drop(host.spawn(door.clone().run()));
-            let member = Member { directory: me.directory, is_later: false, address: door.address() };
+            let member = Member { directory: me.directory, is_later: false, addresses: vec![door.address()] };
             roster.set_members([(NodeId(1), member)]);
             let links = Links::new(host.clone(), roster, Rc::new(Ears::default()));
             links.send(NodeId(1), ShardId(1), GROUP, [append(1, Bytes::from_static(b"over there"))]);
@@ -118,7 +138,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
             let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Ears::default()));
             roster.set_members([(
                 NodeId(1),
-                Member { directory: me.directory, is_later: false, address: LOOPBACK },
+                Member { directory: me.directory, is_later: false, addresses: vec![LOOPBACK] },
             )]);
             let links = Links::new(host.clone(), roster, ears.clone());
             let handoff: crate::Handoff<_> = from_door.recv().await.expect("a connection");

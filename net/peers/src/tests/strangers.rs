@@ -34,8 +34,11 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             (newborn, secret("shared"), "no cluster yet"),
         ] {
             let caller = Node::start(&host, me, secret).await;
-            let second =
-                Member { directory: identity(2).directory, is_later: false, address: caller.door.address() };
+            let second = Member {
+                directory: identity(2).directory,
+                is_later: false,
+                addresses: vec![caller.door.address()],
+            };
             called.roster.set_members([called.as_member(), (NodeId(2), second)]);
             caller.roster.set_members([called.as_member()]);
             let said = refusal(&host, &caller, &called).await;
