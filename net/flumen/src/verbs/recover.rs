@@ -23,6 +23,8 @@ struct Row {
     what: String,
     kept_by: Option<u32>,
     may_lose: String,
+    /// Records are known to be gone. Otherwise a replica survives with all that it knows of, and may have missed nothing.
+    certain: bool,
 }
 
 pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: Form) -> Result<()> {
@@ -71,17 +73,18 @@ impl Row {
                 "offsets of groups".to_owned(),
                 "the last commits: consumers read some records again".to_owned(),
             ),
-            (_, None, _) => (partition, "all records: it begins again at offset 0".to_owned()),
-            (.., 0) => (partition, format!("records from offset {end} on")),
+            (_, None, _) => (partition, "all records: it restarts empty".to_owned()),
+            (.., 0) => (partition, format!("records from offset {end} on, if there were any")),
             (.., missing) => (
                 partition,
                 format!(
-                    "records from offset {end} on, and {} older ones that nobody else has",
+                    "{} older records that no other node has, and records from offset {end} on, if there were any",
                     units::count(missing)
                 ),
             ),
         };
-        Row { what, kept_by: loss.keeper.map(|node| node.0), may_lose }
+        let certain = loss.keeper.is_none() || loss.records_missing > 0;
+        Row { what, kept_by: loss.keeper.map(|node| node.0), may_lose, certain }
     }
 }
 
@@ -90,15 +93,48 @@ impl Recovery {
         if self.losses.is_empty() {
             return "everything still has most of its replicas: nothing would be lost\n".to_owned();
         }
-        let mut table =
-            Table::new(&[("WHAT", Side::Left), ("KEPT BY", Side::Right), ("MAY LOSE", Side::Left)]);
-        for Row { what, kept_by, may_lose } in &self.losses {
-            table.row([
-                what.clone(),
-                kept_by.map_or("-".to_owned(), |node| node.to_string()),
-                may_lose.clone(),
-            ]);
+        let (lost, kept): (Vec<_>, Vec<_>) = self.losses.iter().partition(|row| row.certain);
+        let mut text = match lost.is_empty() {
+            true => "no record is known to be lost\n".to_owned(),
+            false => table_of("LOSES", &lost),
+        };
+        if !kept.is_empty() {
+            text += "\nthese continue from a surviving replica, and lose nothing unless it was lagging or offline:\n";
+            text += &table_of("AT RISK", &kept);
         }
-        table.to_string()
+        text
+    }
+}
+
+fn table_of(heading: &'static str, rows: &[&Row]) -> String {
+    let mut table = Table::new(&[("WHAT", Side::Left), ("KEPT BY", Side::Right), (heading, Side::Left)]);
+    for Row { what, kept_by, may_lose, .. } in rows {
+        table.row([what.clone(), kept_by.map_or("-".to_owned(), |node| node.to_string()), may_lose.clone()]);
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flumen_model::{Offset, PartitionNumber};
+
+    fn row(topic: &str, keeper: Option<NodeId>, records_missing: u64) -> Row {
+        let (group, partition, end) = (GroupId::FIRST_DATA, PartitionNumber(0), Offset(7));
+        Row::of(&Loss { group, topic: topic.to_owned(), partition, keeper, end, records_missing })
+    }
+
+    #[test]
+    fn a_partition_with_a_complete_surviving_replica_is_not_listed_among_the_losses() {
+        let keeper = Some(NodeId::FIRST);
+        let losses = vec![row("intact", keeper, 0), row("gone", None, 0), row("partial", keeper, 3)];
+        assert_eq!(losses.iter().map(|row| row.certain).collect::<Vec<_>>(), [false, true, true]);
+        let text = Recovery { done: false, losses }.table();
+        let (lost, kept) = text.split_once("\n\n").expect("two sections");
+        assert!(
+            lost.contains("gone/0") && lost.contains("partial/0") && !lost.contains("intact/0"),
+            "{text}"
+        );
+        assert!(kept.contains("intact/0"), "{text}");
     }
 }
