@@ -5,6 +5,7 @@ mod consumers;
 mod desk;
 mod leading;
 mod queues;
+mod settings;
 mod share_groups;
 
 pub(crate) use desk::Desk;

@@ -6,7 +6,7 @@ use crate::replicated::is_alone;
 use crate::shard::Shard;
 use flumen_io::Host;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
-use flumen_model::{Code, Error, Result, UnixMillis};
+use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
 impl<H: Host> Shard<H> {
@@ -178,7 +178,14 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// An unknown topic.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
-        let topic = self.current_topic(name)?.id;
+        self.delete_topic_by_id(self.current_topic(name)?.id).await
+    }
+
+    /// As [`Shard::delete_topic`], but never deletes a newer topic of the same name.
+    ///
+    /// # Errors
+    /// An unknown topic.
+    pub async fn delete_topic_by_id(&self, topic: TopicId) -> Result<()> {
         self.change(&Command::DeleteTopic { topic }).await?;
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.

@@ -23,7 +23,9 @@ impl<H: Host> Shard<H> {
         let chance = (u128::from(self.host.entropy()) << 64) | u128::from(self.host.entropy());
         control.positions.with(|positions| {
             let stored = positions.subscription(&ask.group).and_then(Subscription::generation);
-            control.desk.coordinator.borrow_mut().consumer_heartbeat(now, call, ask, chance, stored);
+            let mut coordinator = control.desk.coordinator.borrow_mut();
+            coordinator.know_settings(positions.group_settings().clone());
+            coordinator.consumer_heartbeat(now, call, ask, chance, stored);
         });
         self.carry_out(control);
         taker.take().await.ok_or_else(closing)?

@@ -4,19 +4,20 @@
 use super::queues::KnownQueues;
 use super::share_groups::ShareDesk;
 use super::{
-    Answer, Ask, Call, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect, FetchOffsets,
-    GroupDescription, GroupListing, GroupStatus, Now, Question, Settings, Why, check_named, unknown_group,
+    Answer, Ask, Call, ClearOffsets, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect,
+    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Now, Question, Settings, Why, check_named,
+    unknown_group,
 };
 use crate::control::Control;
 use crate::oneshot::{Giver, Taker, oneshot};
 use crate::positions::{
-    Bounds, Command, Commit, Generation, Positions, SetGeneration, Subscription, SubscriptionName,
+    Bounds, Command, Commit, Entry, Generation, Positions, SetGeneration, Subscription, SubscriptionName,
 };
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{Host, Mono};
 use flumen_model::node::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
-use flumen_model::{Code, Error, Result, TopicId};
+use flumen_model::{Code, Error, Offset, Result, TopicId};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,7 +201,40 @@ impl<H: Host> Shard<H> {
                 Answer::DescribeShareGroups(groups.collect())
             }
             Ask::AlterShareGroup(ask) => Answer::AlterShareGroup(self.alter_share_group(control, ask).await?),
+            Ask::ClearOffsets(ask) => Answer::ClearOffsets(self.clear_offsets(control, ask).await?),
+            Ask::AlterGroupSettings(ask) => {
+                Answer::AlterGroupSettings(self.alter_group_settings(control, ask).await?)
+            }
+            Ask::ListGroupSettings(ask) => Answer::ListGroupSettings(control.list_group_settings(&ask)),
         })
+    }
+
+    async fn clear_offsets(&self, control: &Control<H>, request: ClearOffsets) -> Result<()> {
+        let ClearOffsets { mut commit, cleared } = request;
+        let subscription = SubscriptionName::of_group(&commit.group)?;
+        let is_known = control.positions.with(|positions| positions.subscription(&commit.group).is_some());
+        // The member is fenced as if it committed in the cleared partitions too.
+        let (committed, mut by_topic) = (commit.offsets.len(), BTreeMap::<_, Vec<_>>::new());
+        for (topic, partition) in cleared {
+            by_topic.entry(topic).or_default().push(partition);
+            commit.offsets.push(Entry {
+                topic,
+                partition,
+                offset: Offset(0),
+                leader_epoch: -1,
+                metadata: "".into(),
+            });
+        }
+        control.check_kind(&Ask::CommitOffsets(commit.clone()))?;
+        control.check_queues(&commit)?;
+        control.desk.coordinator.borrow_mut().check_commit(self.moment(), &commit, is_known)?;
+        commit.offsets.truncate(committed);
+        for (topic, partitions) in by_topic {
+            let reset = Command::Reset { subscription: subscription.clone(), topic, partitions };
+            // The commit follows it in the log, so both are durable when that is.
+            drop(self.propose_position(&reset)?);
+        }
+        self.commit_offsets(control, commit).await
     }
 
     async fn commit_offsets(&self, control: &Control<H>, ask: CommitOffsets) -> Result<()> {
@@ -238,15 +272,20 @@ impl<H: Host> Shard<H> {
         if !is_known && !control.desk.coordinator.borrow().has(&ask.group) {
             return Err(unknown_group(&ask.group));
         }
-        let topics = ask.topics.iter().map(|topic| topic.name.as_str());
-        let mut answers = control.desk.coordinator.borrow().check_forget(&ask.group, topics)?;
-        for (topic, answer) in ask.topics.into_iter().zip(&mut answers) {
+        control.desk.coordinator.borrow().check_forget(&ask.group, std::iter::empty())?;
+        let mut answers = Vec::with_capacity(ask.topics.len());
+        for topic in ask.topics {
+            // Each check reads the subscriptions of all members.
+            self.host.yield_now().await;
+            let names = std::iter::once(topic.name.as_str());
+            let mut answer = control.desk.coordinator.borrow().check_forget(&ask.group, names)?.remove(0);
             // To the command, no partitions mean all of them.
             if answer.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
                 let reset = Command::Reset { subscription, topic: topic.topic, partitions };
-                *answer = self.position_command(&reset).await.map(|_| ());
+                answer = self.position_command(&reset).await.map(|_| ());
             }
+            answers.push(answer);
         }
         Ok(answers)
     }

@@ -41,6 +41,7 @@ impl<H: Host> Shard<H> {
         control.positions.with(|positions| {
             let mut coordinator = control.desk.coordinator.borrow_mut();
             *coordinator = Coordinator::new(Settings::of(&self.limits));
+            coordinator.know_settings(positions.group_settings().clone());
             coordinator.know(self.view());
             control.desk.shares.take_over(positions, now.mono);
             let groups = positions.subscriptions().filter(|(_, subscription)| subscription.has_members());
@@ -83,6 +84,10 @@ impl<H: Host> Shard<H> {
             let wake = desk.coordinator.borrow().next_wake();
             let until = wake.map_or(expire_at, |wake| wake.min(expire_at));
             desk.asleep_until.set(until);
+            if until <= self.host.now() {
+                // Between two slices of pattern matching.
+                self.host.yield_now().await;
+            }
             let _ = timeout(&self.host, until.since(self.host.now()), news).await;
         }
     }

@@ -8,7 +8,7 @@ use crate::positions::{Position, Subscription};
 use crate::shard::Shard;
 use flumen_io::Host;
 use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId, UnixMillis};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -108,9 +108,9 @@ impl<H: Host> Control<H> {
         let Some(queue) = self.queue_of(&ask.group) else { return };
         let all = || queue.partitions.iter().map(|partition| (queue.id, partition.number)).collect();
         let wanted = ask.of.clone().unwrap_or_else(all);
+        let mut listed: BTreeSet<_> = found.iter().map(|one| (one.topic, one.partition)).collect();
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
-            let is_found = |one: &CommittedOffset| (one.topic, one.partition) == (topic, partition);
-            if !found.iter().any(is_found) {
+            if listed.insert((topic, partition)) {
                 let (offset, time) = (Offset(0), UnixMillis(0));
                 let position = Position { offset, leader_epoch: -1, metadata: "".into(), time };
                 found.push(CommittedOffset { topic, partition, position });

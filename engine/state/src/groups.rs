@@ -11,6 +11,7 @@
 
 mod ask;
 mod consumer;
+mod consumer_settings;
 mod coordinator;
 mod group;
 mod member;
@@ -21,13 +22,14 @@ mod tests;
 
 pub use crate::positions::Protocol;
 pub use ask::{
-    Answer, Ask, CommitOffsets, CommittedOffset, ConsumerDescription, ConsumerGroupDescription,
-    ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups,
-    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined,
-    JoinedMember, Leave, LeaveGroup, ListConsumerGroups, ListGroups, MemberDescription, Question, SyncGroup,
-    Synced, TopicOffsets,
+    AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
+    DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heard,
+    Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup, ListConsumerGroups,
+    ListGroupSettings, ListGroups, MemberDescription, Question, SyncGroup, Synced, TopicOffsets,
 };
 pub use consumer::Assigned;
+pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSetting, ConsumerSettings};
 pub use coordinator::{Coordinator, Effect, Now, Settings, Why, check_named, unknown_group};
 pub use member::Call;
 pub use share_group::{

@@ -8,6 +8,7 @@
 mod alone;
 mod command;
 mod generation;
+mod settings;
 mod shared;
 mod snapshot;
 mod subscription;
@@ -18,6 +19,7 @@ pub use command::{
     Bounds, Command, Commit, Entry, POSITION_METADATA_BYTES_MAX, SetGeneration, check_metadata,
 };
 pub use generation::{Generation, GroupMember, Protocol};
+pub use settings::{AllSettings, UpdateSettings};
 pub use subscription::{Position, Subscription, SubscriptionName};
 
 use flumen_model::{Code, Error, PartitionNumber, Result, TopicId, UnixMillis};
@@ -43,7 +45,8 @@ pub struct Positions {
     /// The index of the last command that was applied.
     applied: u64,
     subscriptions: SharedMap<SubscriptionName, Subscription>,
-    /// What all subscriptions take in a snapshot.
+    settings: AllSettings,
+    /// What all subscriptions and settings take in a snapshot.
     bytes: u64,
 }
 
@@ -74,6 +77,7 @@ impl Positions {
             }
             Command::Expire { now, unused_ms } => Ok(self.expire(now, unused_ms)),
             Command::SetGeneration(set) => self.set_generation(set),
+            Command::UpdateSettings(update) => self.update_settings(update),
         }
     }
 

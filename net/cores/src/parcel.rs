@@ -184,6 +184,9 @@ kinds! {
         77 ShareHeartbeat;
         78 DescribeShareGroups;
         79 AlterShareGroup;
+        80 ClearOffsets;
+        81 AlterGroupSettings;
+        82 ListGroupSettings;
     }
 }
 

@@ -2,6 +2,7 @@
 //! own answer; a refusal is an error whose code has Kafka's number ([`flumen_model::Code::kafka`]).
 
 use super::consumer::Assigned;
+use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
     AlterShareGroup, DescribeShareGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
 };
@@ -156,6 +157,32 @@ pub struct CommitOffsets {
     pub is_native: bool,
     /// The positions. Leave out, and refuse by themselves, those that [`crate::positions::check_metadata`] refuses.
     pub offsets: Vec<Entry>,
+}
+
+/// A commit that also deletes committed offsets, which Kafka's clients request with a negative offset. Members are fenced as in
+/// any commit.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct ClearOffsets {
+    /// The member, and the offsets that it commits in other partitions.
+    pub commit: CommitOffsets,
+    /// The partitions whose committed offsets are deleted.
+    pub cleared: Vec<(TopicId, PartitionNumber)>,
+}
+
+/// Updates the settings of a consumer group, which need not exist. In a cluster, the sender first has the feature finalized.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct AlterGroupSettings {
+    /// The group's id.
+    pub group: String,
+    /// The result of [`ConsumerSettings::updates_for`].
+    pub updates: Vec<(String, Option<i32>)>,
+}
+
+/// Requests the consumer groups that have settings, with those settings.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct ListGroupSettings {
+    /// Only this group; `None` for all.
+    pub group: Option<String>,
 }
 
 /// Asks for committed positions. A group that is not there has none.
@@ -465,4 +492,7 @@ questions! {
     ShareHeartbeat -> Heard;
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
+    ClearOffsets -> ();
+    AlterGroupSettings -> ();
+    ListGroupSettings -> Vec<(String, ConsumerSettings)>;
 }

@@ -12,6 +12,8 @@ mod describe;
 mod embedded;
 mod kept;
 mod member;
+mod patterns;
+mod re2;
 mod reconcile;
 mod share;
 mod target;
@@ -23,17 +25,18 @@ use super::group::{Turn, unknown_member};
 use super::member::Call;
 use crate::positions::Entry;
 use assignor::Assignor;
-use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use member::{Held, Member, Waiting};
+use patterns::{Patterns, compile};
 use share::{Partitions, Place, Share, Topics, one_by_one};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use target::Next;
-use wanted::{Wanted, check_pattern};
+use wanted::Wanted;
 
 pub(super) use describe::describe_empty;
 pub(super) use kept::is_of_consumers;
+pub(super) use patterns::MatchBudget;
 pub use share::Assigned;
 
 /// The epochs with which a member leaves, for good and for a while.
@@ -57,6 +60,7 @@ pub(super) struct ConsumerGroup {
     left: Vec<Place>,
     /// What members want, and the topics that there are of it.
     wants: BTreeMap<Rc<Wanted>, Rc<Topics>>,
+    patterns: Patterns,
     partitions: Partitions,
     /// The metadata in which they were looked for, and when that may be done again.
     seen: u64,
@@ -69,11 +73,11 @@ pub(super) struct ConsumerGroup {
     is_stored: bool,
 }
 
-/// Refuses what no member may ask, whatever the group is like.
+/// Refuses an invalid heartbeat. A pattern that the group already has is not compiled again.
 ///
 /// # Errors
 /// [`Code::InvalidRequest`], [`Code::UnsupportedAssignor`], [`Code::InvalidPattern`].
-pub(super) fn check_heartbeat(ask: &ConsumerHeartbeat) -> Result<()> {
+pub(super) fn check_heartbeat(ask: &ConsumerHeartbeat, group: Option<&ConsumerGroup>) -> Result<()> {
     let is_join = ask.epoch == 0;
     let has_nothing = ask.owned.as_ref().is_some_and(Vec::is_empty);
     let wrong = [
@@ -95,7 +99,9 @@ pub(super) fn check_heartbeat(ask: &ConsumerHeartbeat) -> Result<()> {
         let message = format!("there is no assignor {name:?}: name uniform or range, or none");
         return Err(Error::new(Code::UnsupportedAssignor, message.chars().take(200).collect::<String>()));
     }
-    ask.pattern.as_deref().map_or(Ok(()), check_pattern)
+    let is_new =
+        |pattern: &&str| !pattern.is_empty() && group.is_none_or(|group| !group.patterns.contains(pattern));
+    ask.pattern.as_deref().filter(is_new).map_or(Ok(()), |pattern| compile(pattern).map(drop))
 }
 
 impl ConsumerGroup {
@@ -110,6 +116,7 @@ impl ConsumerGroup {
             holders: BTreeMap::new(),
             left: Vec::new(),
             wants: BTreeMap::new(),
+            patterns: Patterns::default(),
             partitions: Partitions::new(),
             seen: 0,
             look_from: Mono(0),
@@ -147,6 +154,14 @@ impl ConsumerGroup {
     /// How many members are to be heard of by this protocol.
     pub(super) fn beating(&self) -> usize {
         self.members.values().filter(|member| member.classic.is_none()).count()
+    }
+
+    /// Restarts the sessions of restored members with the group's timeout, which may have changed since they were stored.
+    pub(super) fn restart_sessions(&mut self, now: Mono, session_ms: i32) {
+        for member in self.members.values_mut().filter(|member| member.classic.is_none()) {
+            member.session_ms = session_ms;
+            member.renew(now);
+        }
     }
 
     /// Takes in what a member says of itself. Its answer is an effect.
@@ -197,7 +212,7 @@ impl ConsumerGroup {
 
     /// Answers a member's call, once the target that it needs is durable.
     fn wait(&mut self, turn: &mut Turn<'_>, id: &str, mut waiting: Waiting) {
-        if self.look(turn.topics, turn.now) {
+        if self.look(turn) {
             waiting.epoch = self.epoch;
         }
         let member = self.members.get_mut(id).expect("it was looked at");
@@ -228,10 +243,10 @@ impl ConsumerGroup {
         }
         if !self.members.contains_key(id) {
             self.check_room(turn)?;
-            self.add(turn, id, ask.instance.as_deref(), CONSUMER_SESSION_MS);
+            self.add(turn, id, ask.instance.as_deref(), turn.session_ms);
         }
         let member = self.members.get_mut(id).expect("it is there by now");
-        (member.is_away, member.classic, member.session_ms) = (false, None, CONSUMER_SESSION_MS);
+        (member.is_away, member.classic) = (false, None);
         (member.client_id, member.client_host) =
             (ask.client_id.as_str().into(), ask.client_host.as_str().into());
         Ok(is_new)
@@ -240,6 +255,7 @@ impl ConsumerGroup {
     /// Takes over what a member says anew, and tells whether that asks for another target.
     fn update(&mut self, turn: &Turn<'_>, id: &str, ask: &ConsumerHeartbeat) -> bool {
         let member = self.members.get_mut(id).expect("it was looked at");
+        member.session_ms = turn.session_ms;
         member.rebalance_ms = ask.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
         // A new wish alone moves nothing: it counts at the next occasion.
         member.assignor = ask.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
@@ -427,6 +443,7 @@ impl ConsumerGroup {
         let late: Vec<_> =
             self.members.iter().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
         late.iter().for_each(|id| self.remove(turn, id));
+        self.match_patterns(turn.topics, turn.matching, now);
         self.share(turn);
     }
 
@@ -435,7 +452,12 @@ impl ConsumerGroup {
         let silent = self.members.values().filter(|member| member.waiting.is_none());
         let moves = self.members.values().filter_map(|member| member.moves_until);
         let shares = (self.next.is_none() && self.wants_target()).then_some(self.share_from);
-        silent.map(|member| member.alive_until).chain(moves).chain(shares).min()
+        silent
+            .map(|member| member.alive_until)
+            .chain(moves)
+            .chain(shares)
+            .chain(self.patterns.next_wake())
+            .min()
     }
 }
 

@@ -7,11 +7,12 @@ mod admins;
 use super::ask::{
     CommitOffsets, ConsumerHeartbeat, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, SyncGroup, Synced,
 };
-use super::consumer::{ConsumerGroup, check_heartbeat, is_of_consumers};
+use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_of_consumers};
+use super::consumer_settings::ConsumerSettings;
 use super::group::{Group, Turn, unknown_member};
 use super::member::Call;
 use crate::metadata::MetadataView;
-use crate::positions::{Generation, Protocol, SubscriptionName};
+use crate::positions::{AllSettings, Generation, Protocol, SubscriptionName};
 use flumen_model::node::limits::{
     CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, CONSUMER_WAITING_MS_MIN, GROUP_BYTES_MAX,
     GROUP_PROTOCOLS_MAX, Limits, POSITIONS_BYTES_MAX,
@@ -157,6 +158,8 @@ pub struct Coordinator {
     /// Of all groups.
     beating: usize,
     topics: MetadataView,
+    group_settings: AllSettings,
+    matching: MatchBudget,
     out: Vec<Effect>,
 }
 
@@ -170,6 +173,8 @@ impl Coordinator {
             bytes: 0,
             beating: 0,
             topics: MetadataView::default(),
+            group_settings: AllSettings::default(),
+            matching: MatchBudget::default(),
             out: Vec::new(),
         }
     }
@@ -179,14 +184,23 @@ impl Coordinator {
         self.topics = topics;
     }
 
+    /// These are the settings of the groups from now on. They apply from each member's next heartbeat.
+    pub fn know_settings(&mut self, settings: AllSettings) {
+        self.group_settings = settings;
+    }
+
     /// Takes over a durable generation: its members go on as if nothing had happened if they are heard of within
     /// their session timeouts from now on.
     pub fn restore(&mut self, now: Now, name: &SubscriptionName, stored: &Generation) {
-        let group = match is_of_consumers(stored) {
-            true => ConsumerGroup::taken_over(stored, now.mono, &self.topics).map(Kind::Consumer),
-            false => None,
+        let take_over = || ConsumerGroup::taken_over(stored, now.mono, &self.topics, &mut self.matching);
+        let group = match is_of_consumers(stored).then(take_over).flatten() {
+            Some(mut group) => {
+                let session_ms = settings_of(&self.group_settings, name).session_ms();
+                group.restart_sessions(now.mono, session_ms);
+                Kind::Consumer(group)
+            }
+            None => Kind::Classic(Group::restored(stored, now.mono)),
         };
-        let group = group.unwrap_or_else(|| Kind::Classic(Group::restored(stored, now.mono)));
         self.groups.insert(name.clone(), Seat::new(group));
         self.settle(name);
     }
@@ -203,6 +217,7 @@ impl Coordinator {
 
     /// Does what time demands: rounds end, members that were not heard of are dropped.
     pub fn tick(&mut self, now: Now) {
+        self.matching.refill();
         let is_due = |(at, _): &&(Mono, SubscriptionName)| *at <= now.mono;
         let due: Vec<_> = self.wakes.iter().take_while(is_due).map(|(_, name)| name.clone()).collect();
         for name in due {
@@ -287,7 +302,11 @@ impl Coordinator {
         stored: Option<&Generation>,
     ) -> Result<()> {
         let name = group_name(&ask.group)?;
-        check_heartbeat(&ask)?;
+        match self.groups.get(&name).map(|seat| &seat.group) {
+            Some(Kind::Consumer(group)) => check_heartbeat(&ask, Some(group))?,
+            _ => check_heartbeat(&ask, None)?,
+        }
+        self.matching.refill();
         let is_join = ask.epoch == 0;
         if !self.groups.contains_key(&name) {
             if !is_join {
@@ -398,14 +417,18 @@ impl Coordinator {
         let wanted =
             i32::try_from(self.beating).unwrap_or(i32::MAX).saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS);
         let (min, max) = CONSUMER_HEARTBEAT_MS;
+        let own = settings_of(&self.group_settings, name);
+        let beat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
         let mut turn = Turn {
             now: now.mono,
             wall: now.wall,
             settings: &self.settings,
             name,
             topics: &self.topics,
-            beat_ms: wanted.clamp(min, max),
-            wait_ms: wanted.clamp(CONSUMER_WAITING_MS_MIN, max),
+            beat_ms,
+            wait_ms: wanted.clamp(CONSUMER_WAITING_MS_MIN, max).min(beat_ms),
+            session_ms: own.session_ms(),
+            matching: &mut self.matching,
             out: &mut self.out,
         };
         let answer = step(&mut seat.group, &mut turn);
@@ -437,6 +460,11 @@ impl Coordinator {
     }
 }
 
+fn settings_of<'a>(all: &'a AllSettings, group: &SubscriptionName) -> &'a ConsumerSettings {
+    static DEFAULTS: ConsumerSettings = ConsumerSettings(Vec::new());
+    all.get(group).unwrap_or(&DEFAULTS)
+}
+
 /// A group of the classic protocol becomes one whose partitions the coordinator shares.
 fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, ask: &ConsumerHeartbeat) -> Result<ConsumerGroup> {
     let generation = classic.settled(turn.wall);
@@ -444,7 +472,8 @@ fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, ask: &ConsumerHeartbeat) -
         return Ok(ConsumerGroup::new(generation.number.max(1), classic.is_stored));
     }
     let consumers = Some(&generation).filter(|generation| &*generation.protocol_type == "consumer");
-    let group = consumers.and_then(|generation| ConsumerGroup::taken_over(generation, turn.now, turn.topics));
+    let group = consumers
+        .and_then(|generation| ConsumerGroup::taken_over(generation, turn.now, turn.topics, turn.matching));
     let group = group.ok_or_else(|| {
         let message = "the group's members share its partitions in a way of their own: stop them first";
         Error::new(Code::UnknownSubscription, message)

@@ -7,6 +7,7 @@ use super::ask::{
     GroupDescription, GroupStatus, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave,
     MemberDescription, SyncGroup, Synced,
 };
+use super::consumer::MatchBudget;
 use super::coordinator::{Effect, Settings};
 use super::member::{Call, Member, millis};
 use super::subscribed::subscribes;
@@ -30,6 +31,9 @@ pub(super) struct Turn<'a> {
     /// When a member is to be heard of again that the coordinator gives its partitions, in ms; and one that waits for some.
     pub(super) beat_ms: i32,
     pub(super) wait_ms: i32,
+    /// The session timeout of such a member.
+    pub(super) session_ms: i32,
+    pub(super) matching: &'a mut MatchBudget,
     pub(super) out: &'a mut Vec<Effect>,
 }
 
@@ -151,7 +155,9 @@ impl Group {
     /// What its members take in memory, about.
     pub(super) fn bytes(&self) -> u64 {
         let members: u64 = self.members.values().map(|member| member.told.bytes()).sum();
-        members + self.promised.keys().map(|id| id.len() as u64).sum::<u64>()
+        members
+            + self.protocol_type.len() as u64
+            + self.promised.keys().map(|id| id.len() as u64).sum::<u64>()
     }
 
     pub(super) fn join(
@@ -381,7 +387,7 @@ impl Group {
             self.known(ask).map_or(0, |member| member.told.protocols.iter().map(Protocol::bytes).sum());
         match self.known(ask) {
             Some(_) => said.saturating_sub(old),
-            None => said + names as u64,
+            None => said + (names + ask.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64,
         }
     }
 

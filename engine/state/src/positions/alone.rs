@@ -8,6 +8,7 @@ impl Positions {
     /// These positions for a directory of its own. `ends` has the partitions that were not copied in full.
     pub fn alone(&self, now: UnixMillis, ends: &BTreeMap<(TopicId, PartitionNumber), Offset>) -> Positions {
         let mut alone = Positions { applied: self.applied, ..Positions::default() };
+        alone.set_all_settings(self.settings.clone());
         for (name, original) in self.subscriptions() {
             let mut copy = original.clone();
             if let Some(generation) = original.generation().filter(|_| original.has_members()) {

@@ -2,6 +2,7 @@
 //! of the leader that proposed it, so that every replica does the same with it. Layouts: `FORMAT.md` beside the crate.
 
 use super::generation::Generation;
+use super::settings::{UpdateSettings, put_updates, read_updates};
 use super::subscription::{Key, POSITION_BYTES, Position, SubscriptionName};
 use crate::metadata::flat::{Reader, Reading, put_count, put_fixed, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -50,6 +51,8 @@ pub enum Command {
     },
     /// Takes the place of a consumer group's generation; the group begins with it, if not with a position.
     SetGeneration(SetGeneration),
+    /// Updates the settings of a consumer group. Needs the feature *group settings*.
+    UpdateSettings(UpdateSettings),
 }
 
 /// A consumer group's new generation.
@@ -160,6 +163,11 @@ impl Command {
                 put_bounds(&mut out, set.bounds);
                 set.generation.put(&mut out);
             }
+            Command::UpdateSettings(update) => {
+                put_string(&mut out, update.group.as_str());
+                put_bounds(&mut out, update.bounds);
+                put_updates(&mut out, &update.updates);
+            }
         }
         out.freeze()
     }
@@ -188,6 +196,11 @@ impl Command {
                 bounds: read_bounds(&mut reader)?,
                 generation: Generation::read(&mut reader)?,
             }),
+            (33, 1) => Command::UpdateSettings(UpdateSettings {
+                group: SubscriptionName::of_group(reader.string()?)?,
+                bounds: read_bounds(&mut reader)?,
+                updates: read_updates(&mut reader)?,
+            }),
             (kind, version) => return Err(reader.unsupported(kind, version)),
         };
         reader.end()?;
@@ -202,6 +215,7 @@ impl Command {
             Command::Reset { .. } => 4,
             Command::Expire { .. } => 5,
             Command::SetGeneration(_) => 32,
+            Command::UpdateSettings(_) => 33,
         }
     }
 

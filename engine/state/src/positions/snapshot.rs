@@ -4,6 +4,7 @@
 use super::Positions;
 use super::command::POSITION_METADATA_BYTES_MAX;
 use super::generation::Generation;
+use super::settings;
 use super::shared::SharedMap;
 use super::subscription::{
     Key, POSITION_BYTES, Position, SUBSCRIPTION_BYTES, Subscription, SubscriptionName, bytes_of_generation,
@@ -19,6 +20,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 const PLAIN: u16 = 1;
 /// With names that only groups may have, and with their generations behind the subscriptions.
 const WITH_GROUPS: u16 = 2;
+/// Also with the settings of groups, behind the generations.
+const WITH_SETTINGS: u16 = 3;
 
 const COUNT_BYTES: usize = 4;
 /// Version, applied index, count.
@@ -57,8 +60,8 @@ impl Positions {
     }
 
     fn snapshot_bytes(&self) -> usize {
-        let list = if self.version() == WITH_GROUPS { COUNT_BYTES } else { 0 };
-        HEAD_BYTES + self.bytes as usize + list
+        // Each version adds one list.
+        HEAD_BYTES + self.bytes as usize + usize::from(self.version() - PLAIN) * COUNT_BYTES
     }
 
     /// The bytes of the state as it is now, made piece by piece, whatever happens to it meanwhile.
@@ -69,9 +72,13 @@ impl Positions {
             out.put_u64_le(self.applied);
             put_count(out, self.subscriptions.len());
         });
-        let groups = (version == WITH_GROUPS).then(|| self.subscriptions.clone());
+        let groups = (version >= WITH_GROUPS).then(|| self.subscriptions.clone());
         let subscriptions = each(self.subscriptions.clone()).flat_map(pieces_of_subscription);
-        std::iter::once(head).chain(subscriptions).chain(groups.into_iter().flat_map(pieces_of_groups))
+        let settings = (version == WITH_SETTINGS).then(|| self.settings.clone());
+        std::iter::once(head)
+            .chain(subscriptions)
+            .chain(groups.into_iter().flat_map(pieces_of_groups))
+            .chain(settings.into_iter().map(|all| piece(|out| settings::put_all(out, &all))))
     }
 
     /// The state of a snapshot.
@@ -81,9 +88,9 @@ impl Positions {
     pub fn restore(bytes: &[u8]) -> Result<Positions> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
-        if !(PLAIN..=WITH_GROUPS).contains(&version) {
+        if !(PLAIN..=WITH_SETTINGS).contains(&version) {
             let message = format!(
-                "the positions snapshot has version {version}, this release reads {PLAIN} to {WITH_GROUPS}"
+                "the positions snapshot has version {version}, this release reads {PLAIN} to {WITH_SETTINGS}"
             );
             return Err(Error::new(Code::Unsupported, message));
         }
@@ -96,8 +103,11 @@ impl Positions {
             state.bytes += subscription.bytes(&name);
             state.subscriptions.insert(name, subscription);
         }
-        if version == WITH_GROUPS {
+        if version >= WITH_GROUPS {
             state.read_generations(&mut reader)?;
+        }
+        if version == WITH_SETTINGS {
+            state.set_all_settings(settings::read_all(&mut reader)?);
         }
         if state.version() != version {
             return Err(reader.malformed("nothing in it needs its version"));
@@ -108,6 +118,9 @@ impl Positions {
 
     /// The lowest version that can tell all of it.
     fn version(&self) -> u16 {
+        if self.has_group_settings() {
+            return WITH_SETTINGS;
+        }
         let is_plain = |(name, subscription): (&SubscriptionName, &Subscription)| {
             name.is_plain() && subscription.generation().is_none()
         };

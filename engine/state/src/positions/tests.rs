@@ -330,8 +330,8 @@ fn a_damaged_snapshot_is_corrupt_and_another_version_unsupported() {
         }
         let longer = [&bytes[..], &[0]].concat();
         assert_eq!(Positions::restore(&longer).expect_err("longer").code, Code::Corrupt);
-        let version = [&[3], &bytes[1..]].concat();
-        assert_eq!(Positions::restore(&version).expect_err("version 3").code, Code::Unsupported);
+        let version = [&[4], &bytes[1..]].concat();
+        assert_eq!(Positions::restore(&version).expect_err("version 4").code, Code::Unsupported);
     }
 }
 
@@ -416,7 +416,7 @@ fn play(model: &mut Model, command: &Command, still: &Positions) {
                 || of != topic
                 || !(partitions.is_empty() || partitions.contains(number))
         }),
-        Command::SetGeneration(_) => {}
+        Command::SetGeneration(_) | Command::UpdateSettings(_) => {}
         Command::DeleteSubscription { .. } | Command::Expire { .. } => {
             model.retain(|(name, _, _), _| still.subscription(name).is_some());
         }

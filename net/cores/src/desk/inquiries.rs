@@ -14,21 +14,31 @@ use flumen_io::Host;
 use flumen_model::{Offset, ProducerId, Result, UnixMillis};
 use std::rc::Rc;
 
-/// The answers of questions, one by one. That one is refused harms no other.
-async fn each<Q, A>(questions: Vec<Q>, answer: impl AsyncFn(Q) -> Result<A>) -> Result<Vec<Result<A>>> {
-    let mut answers = Vec::with_capacity(questions.len());
-    for question in questions {
-        answers.push(answer(question).await);
-    }
-    Ok(answers)
-}
+/// Other tasks run after this many questions of one request.
+const YIELD_EVERY: usize = 256;
 
 impl<H: Host> Desk<H> {
+    /// The answers of questions, one by one. That one is refused harms no other.
+    async fn each<Q, A>(
+        &self,
+        questions: Vec<Q>,
+        answer: impl AsyncFn(Q) -> Result<A>,
+    ) -> Result<Vec<Result<A>>> {
+        let mut answers = Vec::with_capacity(questions.len());
+        for question in questions {
+            answers.push(answer(question).await);
+            if answers.len() % YIELD_EVERY == 0 {
+                self.shard.host().yield_now().await;
+            }
+        }
+        Ok(answers)
+    }
+
     pub(crate) async fn offsets_by_time(
         self: Rc<Self>,
         ask: OffsetsByTime,
     ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
-        each(ask.0, async |(group, leader_epoch, time)| {
+        self.each(ask.0, async |(group, leader_epoch, time)| {
             let partition = self.partition(group, leader_epoch)?;
             let found = self.shard.offset_for_time(&partition, time).await?;
             Ok((found.offset, found.timestamp))
@@ -37,15 +47,17 @@ impl<H: Host> Desk<H> {
     }
 
     pub(crate) async fn epochs_at(self: Rc<Self>, ask: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
-        each(ask.0, async |(group, offset)| self.shard.epoch_at(&self.partition(group, None)?, offset).await)
-            .await
+        self.each(ask.0, async |(group, offset)| {
+            self.shard.epoch_at(&self.partition(group, None)?, offset).await
+        })
+        .await
     }
 
     pub(crate) async fn epoch_ends(
         self: Rc<Self>,
         ask: EpochEnds,
     ) -> Result<Vec<Result<Option<(u32, Offset)>>>> {
-        each(ask.0, async |(group, leader_epoch, epoch)| {
+        self.each(ask.0, async |(group, leader_epoch, epoch)| {
             let partition = self.partition(group, leader_epoch)?;
             self.shard.epoch_end(&partition, epoch).await
         })
@@ -53,7 +65,7 @@ impl<H: Host> Desk<H> {
     }
 
     pub(crate) async fn delete_records(self: Rc<Self>, ask: DeleteRecords) -> Result<Vec<Result<Offset>>> {
-        each(ask.0, async |(group, before)| {
+        self.each(ask.0, async |(group, before)| {
             let readable = self.shard.partition(group)?.high_watermark();
             self.shard.trim(group, before.unwrap_or(readable)).await
         })
@@ -139,6 +151,7 @@ impl<H: Host> Desk<H> {
             // A node that cannot read what comes then would stop.
             Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
             command @ (Command::Reshape(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
+            Command::DeleteTopic { topic } => self.shard.delete_topic_by_id(*topic).await,
             command => self.shard.command(command).await.map(|_| ()),
         }
     }
@@ -151,7 +164,8 @@ impl<H: Host> Desk<H> {
         self.allow_share_groups(&ask).await?;
         match ask {
             groups::Ask::DeleteGroups(ask) => {
-                let deleted = each(ask.groups, async |group| Box::pin(self.delete_group(group)).await).await;
+                let deleted =
+                    self.each(ask.groups, async |group| Box::pin(self.delete_group(group)).await).await;
                 deleted.map(groups::Answer::DeleteGroups)
             }
             ask => self.shard.answer(ask).await,

@@ -13,12 +13,12 @@ use crate::request::{
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    AlterShareGroup, Answer, Ask, CommitOffsets, CommittedOffset, ConsumerDescription,
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
-    DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets, GroupDescription,
-    GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
-    ListConsumerGroups, ListGroups, MemberDescription, Protocol, ShareChange, ShareGroup,
-    ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced, TopicOffsets,
+    AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
+    ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
+    DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
+    GroupDescription, GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember,
+    Leave, LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol,
+    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::positions::{Entry, Position};
@@ -113,7 +113,7 @@ tuples! { (A B) (A B C) }
 wrappers! {
     GroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
-    EpochsAt Elect Seize Leaderships Reassign
+    EpochsAt Elect Seize Leaderships Reassign ConsumerSettings
 }
 structs! {
     DefaultsRequest { announcement digest }
@@ -189,6 +189,9 @@ structs! {
     ShareGroupDescription { stored live is_partial }
     ShareGroup { settings topics }
     AlterShareGroup { group change }
+    ClearOffsets { commit cleared }
+    AlterGroupSettings { group updates }
+    ListGroupSettings { group }
     Error { code message }
 }
 one_of! {
@@ -226,7 +229,8 @@ one_of! {
         Ask::ConsumerHeartbeat(Sample::draw(chance)), Ask::ListConsumerGroups(ListConsumerGroups),
         Ask::DescribeConsumerGroups(Sample::draw(chance)),
         Ask::ShareHeartbeat(Sample::draw(chance)), Ask::DescribeShareGroups(Sample::draw(chance)),
-        Ask::AlterShareGroup(Sample::draw(chance)),;
+        Ask::AlterShareGroup(Sample::draw(chance)), Ask::ClearOffsets(Sample::draw(chance)),
+        Ask::AlterGroupSettings(Sample::draw(chance)), Ask::ListGroupSettings(Sample::draw(chance)),;
     Answer: chance =>
         Answer::JoinGroup(Sample::draw(chance)), Answer::SyncGroup(Sample::draw(chance)), Answer::Heartbeat(()),
         Answer::LeaveGroup(Sample::draw(chance)), Answer::CommitOffsets(()),
@@ -235,7 +239,8 @@ one_of! {
         Answer::DeleteOffsets(Sample::draw(chance)), Answer::ConsumerHeartbeat(Sample::draw(chance)),
         Answer::ListConsumerGroups(Sample::draw(chance)), Answer::DescribeConsumerGroups(Sample::draw(chance)),
         Answer::ShareHeartbeat(Sample::draw(chance)), Answer::DescribeShareGroups(Sample::draw(chance)),
-        Answer::AlterShareGroup(Sample::draw(chance)),;
+        Answer::AlterShareGroup(Sample::draw(chance)), Answer::ClearOffsets(()),
+        Answer::AlterGroupSettings(()), Answer::ListGroupSettings(Sample::draw(chance)),;
 }
 
 impl Sample for () {

@@ -13,10 +13,11 @@ use crate::request::{
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
-    AlterShareGroup, CommitOffsets, CommittedOffset, ConsumerGroupDescription, ConsumerHeartbeat,
-    ConsumerStatus, DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups,
-    FetchOffsets, GroupDescription, GroupListing, Heard, Heartbeat, Join, JoinGroup, LeaveGroup,
-    ListConsumerGroups, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
+    AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups,
+    DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
+    GroupDescription, GroupListing, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, ListConsumerGroups,
+    ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
@@ -77,9 +78,9 @@ archived! {
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     Survey, Elect, Seize, Leaderships, Order, Reassign, NoteReader,
-    DefaultsRequest, EpochsAt,
+    DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.
-    DefaultsResponse, Vec<Result<Option<u32>>>,
+    DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<Holding>, LedThere, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,

@@ -40,8 +40,12 @@ pub const CONSUMER_HEARTBEAT_EVERY_MS: i32 = 2;
 pub const GROUP_SHARE_PAUSE: Duration = Duration::from_micros(50);
 /// The topics that a group wants are looked for again no sooner than this.
 pub const GROUP_LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// What a member's regular expression may take once it is compiled.
+/// The longest subscription pattern: a list of about 10,000 topic names.
 pub const GROUP_PATTERN_BYTES_MAX: usize = 256 * 1024;
+/// The memory that a compiled subscription pattern may take: a base, and an amount for each byte of the pattern.
+pub const GROUP_PATTERN_COMPILED_BYTES: (usize, usize) = (256 * 1024, 64);
+/// The coordinator lets other tasks run after this many steps of pattern matching, estimated for the worst case.
+pub const GROUP_MATCH_STEPS_MAX: u64 = 1_000_000;
 
 const _: () = assert!(
     STATE_COMMAND_BYTES_MAX + 64 * BLOCK_BYTES < JOURNAL_BYTES_MIN as usize / JOURNAL_FILES / 2,

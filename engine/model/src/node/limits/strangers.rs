@@ -11,6 +11,12 @@ pub const KAFKA_SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const KAFKA_DECODED_FACTOR: usize = 8;
 /// What is decoded of the smallest Kafka request may take so much.
 pub const KAFKA_DECODED_BYTES_MIN: usize = 1024 * 1024;
+/// What is decoded of the largest one may take so much. Only a Produce request can be large enough to reach this limit.
+pub const KAFKA_DECODED_BYTES_MAX: usize =
+    KAFKA_DECODED_BYTES_MIN + KAFKA_COLD_BYTES_MAX * KAFKA_DECODED_FACTOR;
+/// The response bytes that one Kafka request may cause by naming a group, a resource or a partition repeatedly. Further repetitions
+/// are left out of the response.
+pub const KAFKA_REPEATED_BYTES_MAX: usize = 1024 * 1024;
 /// Names of clients' software, with the reason, under which a shard counts the connections that it ended.
 pub const CLOSED_NAMES_MAX: usize = 64;
 /// Consumer groups whose lag is shown by name in metrics; Prometheus keeps a series for each name that it ever saw.

@@ -73,9 +73,9 @@ impl ConsumerGroup {
         let is_read = self.members.values().any(|member| {
             let found = self.wants.get(&member.wanted);
             let is_found = id.is_some_and(|id| found.is_some_and(|found| found.contains(&id)));
-            is_found || member.wanted.names.iter().any(|name| **name == *topic)
+            is_found || member.wanted.names.binary_search_by(|name| (**name).cmp(topic)).is_ok()
         });
-        if !is_read {
+        if !is_read && self.patterns.are_resolved() {
             return Ok(());
         }
         let message =

@@ -7,6 +7,7 @@ use super::ConsumerGroup;
 use super::assignor::Assignor;
 use super::embedded::{Given, Named, Said};
 use super::member::{Held, Member, said};
+use super::patterns::MatchBudget;
 use super::share::{Place, Share, by_topic};
 use super::target::Next;
 use super::wanted::Wanted;
@@ -68,6 +69,7 @@ impl ConsumerGroup {
         generation: &Generation,
         now: Mono,
         topics: &MetadataView,
+        matching: &mut MatchBudget,
     ) -> Option<ConsumerGroup> {
         let mut group = ConsumerGroup::new(generation.number, true);
         group.assignor = Assignor::of_name(&generation.protocol).unwrap_or_default();
@@ -108,6 +110,9 @@ impl ConsumerGroup {
             group.want(topics, &kept.id, Wanted::new(said.topics, pattern.as_deref()));
         }
         group.seen = topics.version();
+        group.match_patterns(topics, matching, now);
+        // The stored target was computed with these matches; the comparison below finds a real difference.
+        group.epoch = generation.number;
         // Partitions may have come that nobody had seen.
         let shared: Share = group.members.values().flat_map(|member| &member.target).copied().collect();
         if shared.len() != group.partitions.values().map(|count| *count as usize).sum::<usize>() {

@@ -3,6 +3,7 @@
 
 use super::ConsumerGroup;
 use super::assignor::{Assignor, Wish};
+use super::patterns::MatchBudget;
 use super::share::{Partitions, Place, Share, Topics};
 use super::wanted::Wanted;
 use crate::groups::coordinator::{Effect, Why};
@@ -10,7 +11,7 @@ use crate::groups::group::Turn;
 use crate::metadata::MetadataView;
 use flumen_model::node::limits::{GROUP_LOOK_AGAIN, GROUP_SHARE_PAUSE};
 use flumen_model::{Code, Error, Mono, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl ConsumerGroup {
         member.wanted = match self.wants.get_key_value(&wanted) {
             Some((known, _)) => known.clone(),
             None => {
-                let found = wanted.find(topics);
+                wanted.pattern.iter().for_each(|pattern| self.patterns.add(pattern));
+                let found = wanted.find(topics, &self.patterns);
                 let wanted = Rc::new(wanted);
                 self.partitions.extend(counted(&found, topics));
                 self.wants.insert(wanted.clone(), Rc::new(found));
@@ -49,34 +51,64 @@ impl ConsumerGroup {
         true
     }
 
+    /// Drops the subscriptions that no member has any more.
+    fn drop_unused(&mut self) {
+        let count = self.wants.len();
+        self.wants.retain(|wanted, _| Rc::strong_count(wanted) > 1);
+        if self.wants.len() < count {
+            let used: BTreeSet<&str> =
+                self.wants.keys().filter_map(|wanted| wanted.pattern.as_deref()).collect();
+            self.patterns.retain(|pattern| used.contains(pattern));
+        }
+    }
+
     /// Looks for the wanted topics again when there may be others, and tells whether there are.
-    pub(super) fn look(&mut self, topics: &MetadataView, now: Mono) -> bool {
-        if topics.version() == self.seen || now < self.look_from {
+    pub(super) fn look(&mut self, turn: &mut Turn<'_>) -> bool {
+        if turn.topics.version() == self.seen || turn.now < self.look_from {
+            self.match_patterns(turn.topics, turn.matching, turn.now);
             return false;
         }
-        // Each expression is held against the names of all topics.
-        self.look_from = now.plus(GROUP_LOOK_AGAIN);
-        self.seen = topics.version();
-        self.wants.retain(|wanted, _| Rc::strong_count(wanted) > 1);
+        self.look_from = turn.now.plus(GROUP_LOOK_AGAIN);
+        self.seen = turn.topics.version();
+        self.drop_unused();
+        self.patterns.invalidate(self.seen);
+        self.patterns.advance(turn.topics, turn.matching, turn.now);
+        self.refresh(turn.topics)
+    }
+
+    /// Does a slice of the pattern matching that is outstanding.
+    pub(super) fn match_patterns(&mut self, topics: &MetadataView, budget: &mut MatchBudget, now: Mono) {
+        self.drop_unused();
+        if self.patterns.advance(topics, budget, now) {
+            self.refresh(topics);
+        }
+    }
+
+    /// Resolves all subscriptions to topics again. Returns whether that needs a new target.
+    fn refresh(&mut self, topics: &MetadataView) -> bool {
         let (mut partitions, mut is_changed) = (Partitions::new(), false);
         for (wanted, known) in &mut self.wants {
-            let found = wanted.find(topics);
+            let found = wanted.find(topics, &self.patterns);
             partitions.extend(counted(&found, topics));
             if found != **known {
                 (*known, is_changed) = (Rc::new(found), true);
             }
         }
         is_changed |= partitions.iter().any(|(topic, count)| self.partitions.get(topic) != Some(count));
-        if is_changed {
+        let has_target = self.next.as_ref().map_or(self.assignment_epoch, |next| next.epoch) == self.epoch;
+        if is_changed && has_target {
             self.epoch = super::next(self.epoch);
         }
         self.partitions = partitions;
         is_changed
     }
 
-    /// Whether the durable target is not the one that the group needs.
+    /// Whether the group needs a new target, and one can be computed.
     pub(super) fn wants_target(&self) -> bool {
-        self.epoch != self.assignment_epoch && (self.is_stored || !self.members.is_empty())
+        // Before its pattern is matched, a member would lose all of its partitions.
+        self.epoch != self.assignment_epoch
+            && (self.is_stored || !self.members.is_empty())
+            && self.patterns.are_resolved()
     }
 
     /// Shares the partitions anew if that is needed and can be now, and has it stored.

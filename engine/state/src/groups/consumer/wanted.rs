@@ -1,11 +1,9 @@
-//! What a member wants to read: topics by name, and by a regular expression that must match the whole name. Expressions are
-//! RE2's, as in Kafka: they take time in proportion to the name, whatever a stranger writes.
+//! A member's subscription: topics by name, and by a pattern that must match the whole name.
 
+use super::patterns::Patterns;
 use super::share::Topics;
 use crate::metadata::MetadataView;
-use flumen_model::node::limits::{GROUP_PATTERN_BYTES_MAX, NAME_BYTES_MAX};
-use flumen_model::{Code, Error, Result};
-use regex::bytes::{Regex, RegexBuilder};
+use flumen_model::node::limits::NAME_BYTES_MAX;
 
 /// Topics by name, and by an expression.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,41 +27,12 @@ impl Wanted {
         Wanted { names, pattern, bytes }
     }
 
-    /// The topics that there are of it.
-    pub(super) fn find(&self, topics: &MetadataView) -> Topics {
-        let mut found: Topics =
-            self.names.iter().filter_map(|name| topics.topic(name)).map(|topic| topic.id).collect();
-        // It was tried when it came.
-        if let Some(Ok(pattern)) = self.pattern.as_deref().map(compiled) {
-            let matching = topics.topics().filter(|topic| pattern.is_match(topic.name.as_str().as_bytes()));
-            found.extend(matching.map(|topic| topic.id));
-        }
-        found
+    /// The subscribed topics that exist, as far as the pattern has been matched.
+    pub(super) fn find(&self, topics: &MetadataView, patterns: &Patterns) -> Topics {
+        let named = self.names.iter().filter_map(|name| topics.topic(name)).map(|topic| topic.id);
+        let matched = self.pattern.as_deref().and_then(|pattern| patterns.topics_of(pattern));
+        named
+            .chain(matched.into_iter().flatten().copied().filter(|id| topics.topic_by_id(*id).is_some()))
+            .collect()
     }
-}
-
-/// Refuses an expression that is none, or takes too much memory.
-///
-/// # Errors
-/// [`Code::InvalidPattern`] with what is wrong.
-pub(super) fn check_pattern(pattern: &str) -> Result<()> {
-    // By itself first: brackets that close the group around it would match parts of names.
-    let refused = |error: regex::Error| {
-        let message = format!("the regular expression for topics cannot be used: {error}");
-        Error::new(Code::InvalidPattern, message.chars().take(500).collect::<String>())
-    };
-    build(pattern).and_then(|_| compiled(pattern)).map(|_| ()).map_err(refused)
-}
-
-fn compiled(pattern: &str) -> std::result::Result<Regex, regex::Error> {
-    build(&format!(r"\A(?:{pattern})\z"))
-}
-
-/// Names of topics have no letters beyond ASCII, and so have RE2's `\w` and `\d`.
-fn build(pattern: &str) -> std::result::Result<Regex, regex::Error> {
-    RegexBuilder::new(pattern)
-        .unicode(false)
-        .size_limit(GROUP_PATTERN_BYTES_MAX)
-        .dfa_size_limit(GROUP_PATTERN_BYTES_MAX)
-        .build()
 }

@@ -66,15 +66,21 @@ struct Group {
 impl Group {
     /// All compete for every partition, so that a slow member holds up none; but a record wakes all who wait at its partition.
     fn stripes_of(&self, id: &str, topics: &MetadataView) -> Vec<Stripe> {
-        let stripe = |name: &str| {
+        // For each of the member's topics: its readers, and how many of them come before the member.
+        let (own, mut readers) = (&self.members[id].topics, BTreeMap::<&str, (usize, usize)>::new());
+        for (known, member) in &self.members {
+            for name in member.topics.intersection(own) {
+                let (all, before) = readers.entry(name).or_default();
+                (*all, *before) = (*all + 1, *before + usize::from(**known < *id));
+            }
+        }
+        let stripe = |(name, (all, before)): (&str, (usize, usize))| {
             let topic = topics.topic(name)?;
-            let readers = || self.members.iter().filter(|(_, member)| member.topics.contains(name));
             let partitions = topic.partitions.len();
-            let step = readers().count().div_ceil(SHARE_MEMBERS_PER_PARTITION).min(partitions);
-            let first = readers().position(|(known, _)| &**known == id)? % step;
-            Some(Stripe { topic: topic.id, partitions, first, step })
+            let step = all.div_ceil(SHARE_MEMBERS_PER_PARTITION).min(partitions);
+            Some(Stripe { topic: topic.id, partitions, first: before % step, step })
         };
-        self.members[id].topics.iter().filter_map(|name| stripe(name)).collect()
+        readers.into_iter().filter_map(stripe).collect()
     }
 
     fn note_change(&mut self) {

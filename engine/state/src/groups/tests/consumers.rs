@@ -3,6 +3,7 @@
 mod admins;
 mod groups;
 mod migration;
+mod patterns;
 mod rig;
 mod ring;
 mod statics;

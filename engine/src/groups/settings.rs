@@ -1,0 +1,43 @@
+//! The coordinator's handlers for the settings of consumer groups.
+
+use super::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named};
+use crate::control::Control;
+use crate::positions::{Command, SubscriptionName, UpdateSettings};
+use crate::shard::Shard;
+use flumen_io::Host;
+use flumen_log::superblock::Feature;
+use flumen_model::{Code, Error, Result};
+
+impl<H: Host> Shard<H> {
+    pub(super) async fn alter_group_settings(
+        &self,
+        control: &Control<H>,
+        request: AlterGroupSettings,
+    ) -> Result<()> {
+        check_named(&request.group)?;
+        let group = SubscriptionName::of_group(&request.group)?;
+        let view = self.view();
+        if !view.is_cluster() {
+            Box::pin(self.take_on_everywhere(Feature::GroupSettings)).await?;
+        } else if view.features() & Feature::GroupSettings as u64 == 0 {
+            let message = "the coordinator has not seen yet that group settings are enabled: retry";
+            return Err(Error::new(Code::NotReady, message));
+        }
+        control.positions.check_serving()?;
+        let update = UpdateSettings { group, bounds: self.bounds(), updates: request.updates };
+        self.position_command(&Command::UpdateSettings(update)).await.map(drop)
+    }
+}
+
+impl<H: Host> Control<H> {
+    pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
+        let all = self.positions.with(|positions| positions.group_settings().clone());
+        let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {
+            (group.as_str().to_owned(), settings.clone())
+        };
+        match &request.group {
+            Some(group) => all.get_key_value(group.as_str()).map(entry).into_iter().collect(),
+            None => all.iter().map(entry).collect(),
+        }
+    }
+}
