@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
+#[path = "limits/requests.rs"]
+mod requests;
 
 use common::{Node, said, start_command_with};
 use flumen_client::blocking::{Client, Producer, RawConnection};

@@ -1,6 +1,7 @@
 //! One function for each API beside produce: a request in, an answer out. What an answer says of topics and
 //! partitions comes from the metadata that every core has; what only an owner knows is asked there.
 
+mod bounded;
 mod cluster;
 mod configs;
 mod consumers;
@@ -8,10 +9,13 @@ mod fetch;
 mod groups;
 mod metadata;
 mod moves;
+mod not_enabled;
+mod offset_fetch;
 mod offsets;
 mod placement;
 mod positions;
 mod produce;
+mod quorum;
 mod records;
 mod share_fetch;
 mod share_groups;
@@ -48,15 +52,12 @@ impl<H: Host> Connection<H> {
             ($handler:ident, await) => {
                 encode_reply(header, &self.$handler(decode(header, body)?, header.version).await)?
             };
+            // The handler encodes the response itself, piece by piece.
+            ($handler:ident, in pieces) => {
+                return Box::pin(self.$handler(decode(header, body)?, header)).await
+            };
         }
-        if matches!(
-            header.api,
-            Api::JoinGroup
-                | Api::SyncGroup
-                | Api::Heartbeat
-                | Api::ConsumerGroupHeartbeat
-                | Api::OffsetCommit
-        ) {
+        if is_of_member(header.api) {
             // The coordinator of all groups is there.
             self.note_owners([ShardId(0)], body.len());
         }
@@ -67,40 +68,47 @@ impl<H: Host> Connection<H> {
             Api::Metadata => cold!(metadata, await),
             Api::ListOffsets => cold!(list_offsets, await),
             Api::OffsetForLeaderEpoch => cold!(epoch_ends, await),
-            Api::FindCoordinator => cold!(find_coordinator),
+            Api::FindCoordinator => cold!(find_coordinator, in pieces),
             Api::OffsetCommit => cold!(commit_offsets, await),
-            Api::OffsetFetch => cold!(fetch_offsets, await),
+            Api::OffsetFetch => cold!(fetch_offsets, in pieces),
             Api::JoinGroup => cold!(join_group, await),
             Api::Heartbeat => cold!(heartbeat, await),
             Api::LeaveGroup => cold!(leave_group, await),
             Api::SyncGroup => cold!(sync_group, await),
             Api::ConsumerGroupHeartbeat => cold!(consumer_heartbeat, await),
-            Api::ConsumerGroupDescribe => cold!(describe_consumer_groups, await),
-            Api::DescribeGroups => cold!(describe_groups, await),
+            Api::ConsumerGroupDescribe => cold!(describe_consumer_groups, in pieces),
+            Api::DescribeGroups => cold!(describe_groups, in pieces),
             Api::ListGroups => cold!(list_groups, await),
-            Api::DeleteGroups => cold!(delete_groups, await),
+            Api::DeleteGroups => cold!(delete_groups, in pieces),
             Api::OffsetDelete => cold!(delete_offsets, await),
             Api::InitProducerId => cold!(init_producer, await),
-            Api::CreateTopics => cold!(create_topics, await),
-            Api::DeleteTopics => cold!(delete_topics, await),
-            Api::CreatePartitions => cold!(create_partitions, await),
-            Api::ElectLeaders => cold!(elect_leaders, await),
+            Api::CreateTopics => cold!(create_topics, in pieces),
+            Api::DeleteTopics => cold!(delete_topics, in pieces),
+            Api::CreatePartitions => cold!(create_partitions, in pieces),
+            Api::ElectLeaders => cold!(elect_leaders, in pieces),
             Api::AlterPartitionReassignments => cold!(alter_reassignments, await),
             Api::ListPartitionReassignments => cold!(list_reassignments),
             Api::DeleteRecords => cold!(delete_records, await),
-            Api::DescribeConfigs => cold!(describe_configs, await),
-            Api::AlterConfigs => cold!(alter_configs, await),
-            Api::IncrementalAlterConfigs => cold!(alter_configs_incrementally, await),
+            Api::DescribeConfigs => cold!(describe_configs, in pieces),
+            Api::AlterConfigs => cold!(alter_configs, in pieces),
+            Api::IncrementalAlterConfigs => cold!(alter_configs_incrementally, in pieces),
             Api::DescribeLogDirs => cold!(describe_disk, await),
             Api::DescribeCluster => cold!(describe_cluster),
-            Api::DescribeProducers => cold!(describe_producers, await),
+            Api::DescribeProducers => cold!(describe_producers, in pieces),
             Api::DescribeTopicPartitions => cold!(describe_topic_partitions, await),
+            Api::DescribeAcls => cold!(describe_acls),
+            Api::CreateAcls => cold!(create_acls),
+            Api::DeleteAcls => cold!(delete_acls),
+            Api::DescribeClientQuotas => cold!(describe_quotas),
+            Api::AlterClientQuotas => cold!(alter_quotas),
+            Api::DescribeQuorum => cold!(describe_quorum, await),
+            Api::ListConfigResources => cold!(list_config_resources, await),
             Api::ShareFetch | Api::ShareAcknowledge => return self.share(header, &body).await,
             Api::ShareGroupHeartbeat => cold!(share_heartbeat, await),
-            Api::ShareGroupDescribe => cold!(describe_share_groups, await),
+            Api::ShareGroupDescribe => cold!(describe_share_groups, in pieces),
             Api::DescribeShareGroupOffsets => self.describe_share_offsets(header, body).await?,
             Api::AlterShareGroupOffsets => cold!(alter_share_offsets, await),
-            Api::DeleteShareGroupOffsets => cold!(delete_share_offsets, await),
+            Api::DeleteShareGroupOffsets => cold!(delete_share_offsets, in pieces),
         };
         Ok(vec![answer])
     }
@@ -201,6 +209,14 @@ impl<H: Host> Connection<H> {
         }
         answers.into_iter().map(|answer| answer.expect("a shard answers every question")).collect()
     }
+}
+
+/// Whether a member of a consumer group sends this request regularly.
+fn is_of_member(api: Api) -> bool {
+    matches!(
+        api,
+        Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::ConsumerGroupHeartbeat | Api::OffsetCommit
+    )
 }
 
 /// The partition of a stranger's number.

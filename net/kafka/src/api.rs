@@ -98,6 +98,12 @@ apis! {
     InitProducerId = 22, 0 to 5 of 5, flexible 2, COLD, INIT_PRODUCER_ID, "";
     /// Where a leader's epoch ends.
     OffsetForLeaderEpoch = 23, 2 to 4 of 4, flexible 4, COLD, OFFSET_FOR_LEADER_EPOCH, "";
+    /// Says that ACLs are not enabled.
+    DescribeAcls = 29, 1 to 3 of 3, flexible 2, COLD, DESCRIBE_ACLS, "";
+    /// Says that ACLs are not enabled.
+    CreateAcls = 30, 1 to 3 of 3, flexible 2, COLD, LIST_OF_ACLS, "";
+    /// Says that ACLs are not enabled.
+    DeleteAcls = 31, 1 to 3 of 3, flexible 2, COLD, LIST_OF_ACLS, "";
     /// Settings of topics and brokers.
     DescribeConfigs = 32, 1 to 4 of 4, flexible 4, COLD, DESCRIBE_CONFIGS, "";
     /// Replaces settings of topics.
@@ -120,6 +126,12 @@ apis! {
     ListPartitionReassignments = 46, 0 to 0 of 0, flexible 0, COLD, LIST_PARTITION_REASSIGNMENTS, "";
     /// Deletes positions of a group.
     OffsetDelete = 47, 0 to 0 of 0, flexible NEVER, COLD, OFFSET_DELETE, "";
+    /// Says that quotas are not enabled.
+    DescribeClientQuotas = 48, 0 to 1 of 1, flexible 1, COLD, DESCRIBE_CLIENT_QUOTAS, "";
+    /// Says that quotas are not enabled.
+    AlterClientQuotas = 49, 0 to 1 of 1, flexible 1, COLD, ALTER_CLIENT_QUOTAS, "";
+    /// The leader and the replicas of the metadata log.
+    DescribeQuorum = 55, 0 to 2 of 2, flexible 0, COLD, DESCRIBE_QUORUM, "";
     /// The cluster's brokers.
     DescribeCluster = 60, 0 to 2 of 2, flexible 0, COLD, DESCRIBE_CLUSTER, "";
     /// The producers that a partition remembers.
@@ -128,6 +140,8 @@ apis! {
     ConsumerGroupHeartbeat = 68, 0 to 1 of 1, flexible 0, COLD, CONSUMER_GROUP_HEARTBEAT, "";
     /// Groups of such members.
     ConsumerGroupDescribe = 69, 0 to 1 of 1, flexible 0, COLD, CONSUMER_GROUP_DESCRIBE, "";
+    /// The topics, brokers and groups that have settings.
+    ListConfigResources = 74, 0 to 1 of 1, flexible 0, COLD, LIST_CONFIG_RESOURCES, "";
     /// Topics with their partitions, a page at a time.
     DescribeTopicPartitions = 75, 0 to 0 of 0, flexible 0, COLD, DESCRIBE_TOPIC_PARTITIONS, "";
     /// What a member of a share group says of itself (KIP-932).

@@ -1,6 +1,7 @@
 //! One request of each API with something in every list, as a client writes it in a version: for tests and fuzzing.
 
 mod share;
+mod tools;
 
 use crate::messages::*;
 use crate::{Api, Header, StrBytes};
@@ -71,6 +72,13 @@ pub fn example(Header { api, version, .. }: Header) -> Vec<u8> {
             body(&request.with_group_ids(vec![GroupId(text("billing"))]), version)
         }
         Api::DescribeTopicPartitions => describe_topic_partitions(version),
+        Api::DescribeAcls => tools::describe_acls(version),
+        Api::CreateAcls => tools::create_acls(version),
+        Api::DeleteAcls => tools::delete_acls(version),
+        Api::DescribeClientQuotas => tools::describe_quotas(version),
+        Api::AlterClientQuotas => tools::alter_quotas(version),
+        Api::DescribeQuorum => tools::describe_quorum(version),
+        Api::ListConfigResources => tools::list_config_resources(version),
         Api::ShareGroupHeartbeat => share::heartbeat(),
         Api::ShareGroupDescribe => share::describe(),
         Api::ShareFetch => share::fetch(version),

@@ -76,6 +76,13 @@ pub fn read_any(header: Header, body: &[u8]) -> Result<()> {
         Api::ShareGroupDescribe => drop(decode::<ShareGroupDescribeRequest>(header, body)?),
         Api::AlterShareGroupOffsets => drop(decode::<AlterShareGroupOffsetsRequest>(header, body)?),
         Api::DeleteShareGroupOffsets => drop(decode::<DeleteShareGroupOffsetsRequest>(header, body)?),
+        Api::DescribeAcls => drop(decode::<DescribeAclsRequest>(header, body)?),
+        Api::CreateAcls => drop(decode::<CreateAclsRequest>(header, body)?),
+        Api::DeleteAcls => drop(decode::<DeleteAclsRequest>(header, body)?),
+        Api::DescribeClientQuotas => drop(decode::<DescribeClientQuotasRequest>(header, body)?),
+        Api::AlterClientQuotas => drop(decode::<AlterClientQuotasRequest>(header, body)?),
+        Api::DescribeQuorum => drop(decode::<DescribeQuorumRequest>(header, body)?),
+        Api::ListConfigResources => drop(decode::<ListConfigResourcesRequest>(header, body)?),
         Api::ShareFetch | Api::ShareAcknowledge => drop(ShareRequest::read(header, &body)?),
         Api::DescribeShareGroupOffsets => drop(share_offsets::read(header, body)?),
     }

@@ -12,6 +12,7 @@ pub mod fetch;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod leader;
+mod list;
 pub mod produce;
 mod reader;
 pub mod request;
@@ -26,6 +27,7 @@ pub use api::{APIS, Api, ApiRow};
 pub use kafka_protocol::messages;
 pub use kafka_protocol::protocol::StrBytes;
 pub use leader::{CurrentLeader, Endpoint};
+pub use list::EncodedList;
 pub use request::{Frame, Header, decode, encode_reply};
 pub use topic::TopicRef;
 
@@ -52,6 +54,8 @@ pub mod codes {
     pub const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
     /// The request contradicts itself.
     pub const INVALID_REQUEST: i16 = 42;
+    /// There is no authorizer.
+    pub const SECURITY_DISABLED: i16 = 54;
     /// The fetch session is not known (KIP-227).
     pub const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
     /// A request of a fetch session that is not the next one (KIP-227).

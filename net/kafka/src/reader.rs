@@ -1,7 +1,7 @@
 //! Reads single values from a stranger's bytes: big-endian numbers, varints, and lengths that are never believed
 //! before the bytes are there. Allocates nothing.
 
-use flumen_model::node::limits::{KAFKA_DECODED_BYTES_MIN, KAFKA_DECODED_FACTOR};
+use flumen_model::node::limits::{KAFKA_DECODED_BYTES_MAX, KAFKA_DECODED_BYTES_MIN, KAFKA_DECODED_FACTOR};
 use flumen_model::{Code, Error, Result};
 use uuid::Uuid;
 
@@ -23,7 +23,8 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8], flexible: bool) -> Reader<'a> {
-        let room = KAFKA_DECODED_BYTES_MIN + bytes.len() * KAFKA_DECODED_FACTOR;
+        let room =
+            (KAFKA_DECODED_BYTES_MIN + bytes.len() * KAFKA_DECODED_FACTOR).min(KAFKA_DECODED_BYTES_MAX);
         Reader { bytes, at: 0, flexible, room }
     }
 
@@ -183,8 +184,9 @@ mod tests {
             array[..4].copy_from_slice(&((bytes / each - 1) as u32).to_be_bytes());
             Reader::new(&array, false).count(each)
         };
-        // Partitions as a fetch names them, a million of them; and as many that have nothing in them.
-        assert_eq!(elements(16_000_016, 16), Ok(Some(1_000_000)));
+        // Partitions as a fetch names them, as many as its largest request holds; and a million that have nothing in them.
+        assert_eq!(elements(8 << 20, 16), Ok(Some((1 << 19) - 1)));
+        assert!(elements(100 << 20, 16).is_err());
         assert!(elements(1_000_001, 1).is_err());
     }
 

@@ -148,9 +148,11 @@ pub(crate) fn put_header(header: Header, out: &mut BytesMut) {
 pub fn encode_reply<M: Encodable>(header: Header, reply: &M) -> Result<Bytes> {
     let mut out = BytesMut::with_capacity(256);
     put_header(header, &mut out);
-    reply.encode(&mut out, header.version).map_err(|error| {
-        let message = format!("the answer to {} {} failed: {error}", header.api.row().name, header.version);
-        Error::new(Code::Unsupported, message)
-    })?;
+    reply.encode(&mut out, header.version).map_err(|error| unencodable(header, error))?;
     Ok(out.freeze())
+}
+
+pub(crate) fn unencodable(header: Header, error: impl std::fmt::Display) -> Error {
+    let message = format!("the answer to {} {} failed: {error}", header.api.row().name, header.version);
+    Error::new(Code::Unsupported, message)
 }

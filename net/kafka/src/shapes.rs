@@ -9,6 +9,7 @@ const I8: Shape = Fixed(1);
 const I16: Shape = Fixed(2);
 const I32: Shape = Fixed(4);
 const I64: Shape = Fixed(8);
+const F64: Shape = Fixed(8);
 const UUID: Shape = Fixed(16);
 
 const fn of(shape: Shape) -> Field {
@@ -68,6 +69,15 @@ pub(crate) const DESCRIBE_CLUSTER: &[Field] = &[of(BOOL), from(1, I8), from(2, B
 pub(crate) const DESCRIBE_PRODUCERS: &[Field] = &[of(Each(&[of(Text), of(Many(&I32))]))];
 pub(crate) const DESCRIBE_TOPIC_PARTITIONS: &[Field] =
     &[of(Each(&[of(Text)])), of(I32), of(Perhaps(&[of(Text), of(I32)]))];
+
+/// An ACL, or a filter for ACLs.
+pub(crate) const DESCRIBE_ACLS: &[Field] = &[of(I8), of(Text), of(I8), of(Text), of(Text), of(I8), of(I8)];
+pub(crate) const LIST_OF_ACLS: &[Field] = &[of(Each(DESCRIBE_ACLS))];
+pub(crate) const DESCRIBE_CLIENT_QUOTAS: &[Field] = &[of(Each(&[of(Text), of(I8), of(Text)])), of(BOOL)];
+pub(crate) const ALTER_CLIENT_QUOTAS: &[Field] =
+    &[of(Each(&[of(Each(&[of(Text), of(Text)])), of(Each(&[of(Text), of(F64), of(BOOL)]))])), of(BOOL)];
+pub(crate) const DESCRIBE_QUORUM: &[Field] = &[of(Each(&[of(Text), of(Each(&[of(I32)]))]))];
+pub(crate) const LIST_CONFIG_RESOURCES: &[Field] = &[from(1, Many(&I8))];
 
 pub(crate) const OFFSET_COMMIT: &[Field] = &[
     of(Text),

@@ -15,7 +15,7 @@ use flumen_kafka::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     InitProducerIdRequest, InitProducerIdResponse, ProducerId,
 };
-use flumen_kafka::{APIS, Api, Header, StrBytes, codes, encode_reply};
+use flumen_kafka::{APIS, Api, EncodedList, Header, StrBytes, codes, encode_reply};
 use flumen_model::Result;
 use std::rc::Rc;
 
@@ -132,11 +132,11 @@ impl<H: Host> Connection<H> {
         response
     }
 
-    pub(super) fn find_coordinator(
+    pub(super) async fn find_coordinator(
         &self,
         request: FindCoordinatorRequest,
-        version: i16,
-    ) -> FindCoordinatorResponse {
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
         let known = self.brokers();
         let (Broker { id, host, port }, error, message) = match request.key_type {
             GROUP => match known.coordinator() {
@@ -147,24 +147,26 @@ impl<H: Host> Connection<H> {
             _ => (&NOWHERE, codes::INVALID_REQUEST, Some("there are only coordinators of groups here")),
         };
         let message = message.map(StrBytes::from_static_str);
-        if version < 4 {
+        if header.version < 4 {
             let response = FindCoordinatorResponse::default()
                 .with_error_code(error)
                 .with_node_id(BrokerId(*id))
                 .with_host(text(host.as_str()))
                 .with_port(i32::from(*port));
-            return if version >= 1 { response.with_error_message(message) } else { response };
+            let response = if header.version >= 1 { response.with_error_message(message) } else { response };
+            return Ok(vec![encode_reply(header, &response)?]);
         }
-        let coordinators = request.coordinator_keys.into_iter().map(|key| {
-            Coordinator::default()
-                .with_key(key)
-                .with_node_id(BrokerId(*id))
-                .with_host(text(host.as_str()))
-                .with_port(i32::from(*port))
-                .with_error_code(error)
-                .with_error_message(message.clone())
-        });
-        FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
+        let coordinator = Coordinator::default()
+            .with_node_id(BrokerId(*id))
+            .with_host(text(host.as_str()))
+            .with_port(i32::from(*port))
+            .with_error_code(error)
+            .with_error_message(message);
+        let mut coordinators = EncodedList::new(header);
+        for key in request.coordinator_keys {
+            self.push(&mut coordinators, coordinator.clone().with_key(key)).await;
+        }
+        coordinators.finish(|coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators))
     }
 
     /// A new id for every plain idempotent producer, as in Kafka: what it had before needs no fencing.

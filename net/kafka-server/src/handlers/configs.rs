@@ -1,11 +1,14 @@
-//! Settings of topics, brokers and share groups, shown and altered. Which there are, and what they may be, is the model's word.
+//! Settings of topics, brokers and groups, shown and altered. Which there are, and what they may be, is the model's word.
 
 mod broker;
 mod group;
+mod resources;
 mod throttles;
 
+use super::bounded::Repeats;
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
+use bytes::Bytes;
 use flumen_cores::AlterTopic;
 use flumen_engine::metadata::Topic;
 use flumen_io::Host;
@@ -18,11 +21,10 @@ use flumen_kafka::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
-use flumen_kafka::{Api, StrBytes, TopicRef};
+use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef};
 use flumen_model::node::topic::{Change, Effective, SettingType, Source};
 use flumen_model::{Code, Error, Result};
-use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A topic's settings (`ConfigResource.Type`).
 const TOPIC: i8 = 2;
@@ -120,31 +122,46 @@ impl<H: Host> Connection<H> {
     pub(super) async fn describe_configs(
         &self,
         request: DescribeConfigsRequest,
-        version: i16,
-    ) -> DescribeConfigsResponse {
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
         let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-        let mut response = DescribeConfigsResponse::default();
-        for resource in request.resources {
-            let found = self.settings_asked(&resource).await;
-            let (code, message) = outcome(Api::DescribeConfigs, &found);
-            // None and an empty list both ask for everything.
-            let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
-            let wanted = |setting: &Shown| {
-                keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key.as_str() == setting.name))
+        let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
+        // Every name has group settings, so only this bounds their number: the groups, and as many that have only settings.
+        let mut groups_left = 2 * self.shard().limits().subscriptions_max;
+        for (done, resource) in request.resources.into_iter().enumerate() {
+            self.pace(done).await;
+            let kind = resource.resource_type;
+            // A broker's number has many spellings.
+            let number = resource.resource_name.parse::<i32>().ok().filter(|_| kind == BROKER);
+            let key =
+                (kind, number.map_or_else(|| resource.resource_name.clone(), |id| text(id.to_string())));
+            if !repeats.allows(&key) {
+                continue;
+            }
+            let found = match kind {
+                GROUP if groups_left == 0 => {
+                    Err(Error::new(Code::InvalidRequest, "name fewer groups in one request"))
+                }
+                _ => self.settings_asked(&resource).await,
             };
-            let configs = found.unwrap_or_default().into_iter().filter(wanted);
-            let configs = configs.map(|setting| {
-                setting.result(resource.resource_type, synonyms, documentation && version >= 3)
-            });
+            groups_left = groups_left.saturating_sub(usize::from(kind == GROUP));
+            let (exists, (code, message)) = (found.is_ok(), outcome(Api::DescribeConfigs, &found));
+            let settings =
+                selected(found.unwrap_or_default(), &resource.configuration_keys.unwrap_or_default());
+            let configs =
+                settings.map(|setting| setting.result(kind, synonyms, documentation && header.version >= 3));
             let result = DescribeConfigsResult::default()
                 .with_error_code(code)
                 .with_error_message(message)
-                .with_resource_type(resource.resource_type)
+                .with_resource_type(kind)
                 .with_resource_name(resource.resource_name)
                 .with_configs(configs.collect());
-            response.results.push(result);
+            let bytes = results.push(&result);
+            if exists {
+                repeats.record(key, bytes);
+            }
         }
-        response
+        results.finish(|results| DescribeConfigsResponse::default().with_results(results))
     }
 
     async fn settings_asked(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
@@ -166,7 +183,7 @@ impl<H: Host> Connection<H> {
                 );
                 Ok(settings)
             }
-            GROUP => Ok(group::settings(&self.stored_share_group(name).await?)),
+            GROUP => self.group_settings(name).await,
             other => Err(unsupported(other)),
         }
     }
@@ -179,11 +196,11 @@ impl<H: Host> Connection<H> {
 
     /// Replaces all that was set: what is not named goes back to its default.
     pub(super) async fn alter_configs(
-        self: &Rc<Self>,
+        &self,
         request: AlterConfigsRequest,
-        _version: i16,
-    ) -> AlterConfigsResponse {
-        let mut response = AlterConfigsResponse::default();
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let mut results = EncodedList::new(header);
         for resource in request.resources {
             let changes = resource.configs.iter().map(|config| {
                 let value = config.value.as_ref().map(|value| value.as_str().to_owned());
@@ -202,17 +219,17 @@ impl<H: Host> Connection<H> {
                 .with_error_message(message)
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name);
-            response.responses.push(result);
+            self.push(&mut results, result).await;
         }
-        response
+        results.finish(|results| AlterConfigsResponse::default().with_responses(results))
     }
 
     pub(super) async fn alter_configs_incrementally(
-        self: &Rc<Self>,
+        &self,
         request: IncrementalAlterConfigsRequest,
-        _version: i16,
-    ) -> IncrementalAlterConfigsResponse {
-        let mut response = IncrementalAlterConfigsResponse::default();
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let mut results = EncodedList::new(header);
         for resource in request.resources {
             let changes = resource.configs.iter().map(|config| {
                 let (key, value) = (config.name.as_str().to_owned(), config.value.as_ref());
@@ -241,9 +258,9 @@ impl<H: Host> Connection<H> {
                 .with_error_message(message)
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name);
-            response.responses.push(result);
+            self.push(&mut results, result).await;
         }
-        response
+        results.finish(|results| IncrementalAlterConfigsResponse::default().with_responses(results))
     }
 
     /// Changes a topic's settings, all or none.
@@ -274,6 +291,18 @@ struct Alteration {
     /// What is not named goes back to its default.
     replace: bool,
     rehearse: bool,
+}
+
+/// The settings that some keys name. No keys select all.
+fn selected(settings: Vec<Shown>, keys: &[StrBytes]) -> impl Iterator<Item = Shown> + use<> {
+    let mut named: BTreeMap<String, bool> =
+        settings.iter().map(|one| (one.name.clone(), keys.is_empty())).collect();
+    for key in keys {
+        if let Some(is_named) = named.get_mut(key.as_str()) {
+            *is_named = true;
+        }
+    }
+    settings.into_iter().filter(move |setting| named[&setting.name])
 }
 
 fn change(operation: i8, value: Option<String>) -> Option<Change> {

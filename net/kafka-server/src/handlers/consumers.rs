@@ -5,6 +5,7 @@ use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::groups::{GROUP_OPERATIONS, owned, owned_option, shared};
 use crate::handlers::{name_of, text};
+use bytes::Bytes;
 use flumen_engine::groups::{self, Assigned, ConsumerDescription, ConsumerGroupDescription};
 use flumen_io::{Host, Stream};
 use flumen_kafka::messages::consumer_group_describe_response::{
@@ -15,7 +16,7 @@ use flumen_kafka::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, TopicName,
 };
-use flumen_kafka::{Api, StrBytes, codes};
+use flumen_kafka::{Api, Header, StrBytes, codes};
 use flumen_model::{PartitionNumber, Result, TopicId};
 use std::rc::Rc;
 
@@ -80,22 +81,20 @@ impl<H: Host> Connection<H> {
     }
 
     pub(super) async fn describe_consumer_groups(
-        self: &Rc<Self>,
+        &self,
         request: ConsumerGroupDescribeRequest,
-        _version: i16,
-    ) -> ConsumerGroupDescribeResponse {
-        let ids = request.group_ids;
-        let asked = groups::DescribeConsumerGroups { groups: ids.iter().map(|group| owned(group)).collect() };
-        let described = self.router().ask_groups(asked).await;
-        let described = described.unwrap_or_else(|error| vec![Err(error); ids.len()]);
-        let groups = ids.into_iter().zip(described).map(|(id, described)| {
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let entry = |id, described| {
             let group = self.described(described).with_group_id(id);
             match request.include_authorized_operations {
                 true => group.with_authorized_operations(GROUP_OPERATIONS),
                 false => group,
             }
-        });
-        ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
+        };
+        let describe = |groups| groups::DescribeConsumerGroups { groups };
+        let groups = self.describe_each(header, &request.group_ids, describe, entry).await;
+        groups.finish(|groups| ConsumerGroupDescribeResponse::default().with_groups(groups))
     }
 
     fn described(&self, described: Result<ConsumerGroupDescription>) -> DescribedGroup {

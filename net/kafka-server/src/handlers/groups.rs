@@ -1,15 +1,17 @@
 //! Membership of consumer groups: the questions of Kafka's classic protocol, taken to the node's coordinator and back.
 //! Who belongs to a group and when it rebalances is decided there.
 
+use super::bounded::{Repeats, SLICE};
 use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{code_of, text};
 use bytes::Bytes;
 use flumen_engine::groups::{
     self, ConsumerStatus, GroupListing, GroupStatus, Join, JoinGroup, Joined, Leave, LeaveGroup, Protocol,
-    SyncGroup,
+    Question, SyncGroup,
 };
 use flumen_io::{Host, Stream};
+use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use flumen_kafka::messages::join_group_response::JoinGroupResponseMember;
 use flumen_kafka::messages::leave_group_response::MemberResponse;
@@ -19,9 +21,9 @@ use flumen_kafka::messages::{
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
     ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use flumen_kafka::{Api, StrBytes, codes};
+use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::{Code, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The types of groups (`GroupType`), by who shares the partitions: a member, or the coordinator.
@@ -182,13 +184,17 @@ impl<H: Host> Connection<H> {
             Err(error) => return response.with_error_code(code_on(Api::ListGroups, &error)),
             Ok(all) => all,
         };
+        // The filters may be long, and there are few different states and types.
+        let mut verdicts = BTreeMap::new();
         let groups = listed.into_iter().filter_map(|group| {
             let (state, kind) = match consumers.get(&group.group) {
                 Some(status) => (status.name(), CONSUMER),
                 None if &*group.protocol_type == groups::SHARE => (group.status.name(), groups::SHARE),
                 None => (group.status.name(), CLASSIC),
             };
-            let is_wanted = fits(&request.states_filter, state) && fits(&request.types_filter, kind);
+            let is_wanted = *verdicts
+                .entry((state, kind))
+                .or_insert_with(|| fits(&request.states_filter, state) && fits(&request.types_filter, kind));
             let listed = ListedGroup::default()
                 .with_group_id(GroupId(text(group.group)))
                 .with_protocol_type(text(group.protocol_type))
@@ -207,22 +213,56 @@ impl<H: Host> Connection<H> {
     }
 
     pub(super) async fn describe_groups(
-        self: &Rc<Self>,
+        &self,
         request: DescribeGroupsRequest,
-        version: i16,
-    ) -> DescribeGroupsResponse {
-        let asked =
-            groups::DescribeGroups { groups: request.groups.iter().map(|group| owned(group)).collect() };
-        let described = self.router().ask_groups(asked).await;
-        let described = described.unwrap_or_else(|error| vec![Err(error); request.groups.len()]);
-        let groups = request.groups.into_iter().zip(described).map(|(id, described)| {
-            let group = described_group(described, version).with_group_id(id);
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let entry = |id, described| {
+            let group = described_group(described, header.version).with_group_id(id);
             match request.include_authorized_operations {
                 true => group.with_authorized_operations(GROUP_OPERATIONS),
                 false => group,
             }
-        });
-        DescribeGroupsResponse::default().with_groups(groups.collect())
+        };
+        let groups = self
+            .describe_each(header, &request.groups, |groups| groups::DescribeGroups { groups }, entry)
+            .await;
+        groups.finish(|groups| DescribeGroupsResponse::default().with_groups(groups))
+    }
+
+    /// Requests the descriptions of groups from the coordinator a slice at a time, and encodes an entry for each.
+    pub(super) async fn describe_each<
+        D: Clone,
+        Q: Question<Answer = Vec<Result<D>>>,
+        T: Encodable + Default,
+    >(
+        &self,
+        header: Header,
+        ids: &[GroupId],
+        request: fn(Vec<String>) -> Q,
+        entry: impl Fn(GroupId, Result<D>) -> T,
+    ) -> EncodedList<T> {
+        let (mut list, mut repeats) = (EncodedList::new(header), Repeats::new());
+        for ids in ids.chunks(SLICE) {
+            let distinct: BTreeSet<&GroupId> = ids.iter().filter(|id| repeats.allows(id)).collect();
+            let described = match distinct.len() {
+                0 => Vec::new(),
+                count => {
+                    (self.router().ask_groups(request(distinct.iter().map(|id| owned(id)).collect())).await)
+                        .unwrap_or_else(|error| vec![Err(error); count])
+                }
+            };
+            let described: BTreeMap<&GroupId, Result<D>> = distinct.into_iter().zip(described).collect();
+            for id in ids {
+                let Some(group) = described.get(id).filter(|_| repeats.allows(&id)) else { continue };
+                let bytes = list.push(&entry(id.clone(), group.clone()));
+                if group.is_ok() {
+                    repeats.record(id, bytes);
+                }
+            }
+            self.server.host().yield_now().await;
+        }
+        list
     }
 }
 

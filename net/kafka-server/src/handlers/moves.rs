@@ -2,9 +2,12 @@
 
 use super::placement::Refusal;
 use crate::connection::Connection;
-use crate::handlers::{name_of, outcome, partition, text};
-use flumen_cores::{Elect, Reassign};
-use flumen_engine::metadata::{MetadataView, Partition, Place, Topic};
+use crate::handlers::{name_of, outcome, partition};
+use bytes::Bytes;
+use flumen_cores::{ChangeMetadata, Elect, Reassign};
+use flumen_engine::metadata::{
+    MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Reshape, Topic,
+};
 use flumen_io::Host;
 use flumen_kafka::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -17,13 +20,15 @@ use flumen_kafka::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use flumen_kafka::{Api, codes};
+use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::cluster::Target;
-use flumen_model::{Code, GroupId, Kind, NodeId};
+use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::{Code, GroupId, Kind, NodeId, Result};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// `ElectionType`.
-const PREFERRED: i8 = 0;
+pub(super) const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// Admin clients look for the controller anew, and ask again.
 const NOT_CONTROLLER: i16 = 41;
@@ -35,7 +40,7 @@ const NOT_UNCLEAN: Refusal =
     (83, "most replicas are away: start them, or give them up with `flumen cluster recover`");
 const NOT_NEEDED: Refusal = (84, "the partition has the leader that is asked for");
 const NOT_MOVING: Refusal = (85, "the partition is not moving");
-const NO_BROKERS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "name one broker of the cluster, or three");
+const NO_BROKERS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
 const ALONE: Refusal =
     (codes::INVALID_REPLICA_ASSIGNMENT, "this node is alone: start it with --peer, and others with --join");
 const OTHER_FACTOR: Refusal = (
@@ -43,8 +48,53 @@ const OTHER_FACTOR: Refusal = (
     "this would change the replication factor, which the request forbids",
 );
 
-fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Result<&'a Partition, Refusal> {
+/// The replication factor that is stored with three copies and listed with two.
+const TWO: ReplicationFactor = ReplicationFactor::Asked(2);
+
+type Checked<T> = std::result::Result<T, Refusal>;
+
+fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&'a Partition> {
     view.topic(topic.as_str()).and_then(|topic| partition(topic, number).ok()).ok_or(UNKNOWN)
+}
+
+/// The number of replicas that Kafka's clients see of a partition that is not moving.
+pub(super) fn listed_count(topic: &Topic, partition: &Partition) -> usize {
+    partition.wanted().len().min(if topic.replication == TWO { 2 } else { REPLICAS_MAX })
+}
+
+/// The nodes for a partition that a client assigns to some brokers. Two get a third where there is one, since two voters stop when
+/// either fails. If it can, the third is a node that already has a copy.
+fn targets(view: &MetadataView, group: GroupId, brokers: &[BrokerId]) -> Vec<Target> {
+    let mut nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.0 as u32)).collect();
+    if let ([_, _], Some((_, partition))) = (brokers, view.partition(group)) {
+        let rank = |node: &&Node| {
+            let is_in_one_rack =
+                nodes.iter().all(|id| view.node(*id).is_some_and(|named| named.shares_rack(node)));
+            let copy = partition.wanted().iter().position(|replica| replica.node == node.id);
+            let turn = (group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
+            (node.away, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
+        };
+        let third =
+            view.nodes().iter().filter(|node| node.counts() && !nodes.contains(&node.id)).min_by_key(rank);
+        nodes.extend(third.map(|node| node.id));
+    }
+    nodes.into_iter().map(|node| (node, None)).collect()
+}
+
+/// The topics whose replication factor changes between 2 and 3 when partitions get so many brokers. The factor belongs to the topic,
+/// and setting it makes every partition replicated, so it waits until no partition has a single replica.
+fn factor_changes(view: &MetadataView, counts: &BTreeMap<GroupId, usize>) -> Vec<Reshape> {
+    let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= REPLICAS_MAX);
+    let by_topic: BTreeMap<_, _> =
+        replicated.filter_map(|(group, count)| Some((view.home(*group)?.topic, *count))).collect();
+    let is_single =
+        |partition: &Partition| counts.get(&partition.group).map_or(partition.is_single, |count| *count == 1);
+    let changes = by_topic.into_iter().filter_map(|(id, count)| {
+        let topic = view.topic_by_id(id)?;
+        let is_due = (topic.replication == TWO) != (count == 2) && !topic.partitions.iter().any(is_single);
+        is_due.then_some(Reshape::SetReplication(id, ReplicationFactor::Asked(count as u16)))
+    });
+    changes.collect()
 }
 
 impl<H: Host> Connection<H> {
@@ -57,66 +107,97 @@ impl<H: Host> Connection<H> {
         let mut response = AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(may_resize)
             .with_error_message(None);
-        let (mut wishes, mut answered_at) = (Vec::new(), Vec::new());
-        for topic in request.topics {
-            let mut answers = Vec::new();
+        // Of two entries for one partition the later counts.
+        let (mut wishes, mut answered_at) = (BTreeMap::new(), Vec::new());
+        for topic in &request.topics {
+            let mut answers = Vec::with_capacity(topic.partitions.len());
             for asked in &topic.partitions {
                 let mut answer = ReassignablePartitionResponse::default()
                     .with_partition_index(asked.partition_index)
                     .with_error_message(None);
                 let found = find(&view, &topic.name, asked.partition_index);
-                match found.and_then(|one| self.wish(one, asked.replicas.as_deref(), may_resize)) {
-                    Ok(Some(wish)) => {
-                        wishes.push(wish);
-                        answered_at.push((response.responses.len(), answers.len()));
+                match found.and_then(|one| self.wish(&view, one, asked.replicas.as_deref(), may_resize)) {
+                    Ok(Some((group, brokers))) => {
+                        wishes.insert(group, brokers);
+                        answered_at.push((group, response.responses.len(), answers.len()));
                     }
                     Ok(None) => {}
-                    Err((code, why)) => (answer.error_code, answer.error_message) = (code, Some(text(why))),
+                    Err((code, why)) => {
+                        (answer.error_code, answer.error_message) =
+                            (code, Some(StrBytes::from_static_str(why)));
+                    }
                 }
                 answers.push(answer);
+                self.pace(answers.len()).await;
             }
-            response
-                .responses
-                .push(ReassignableTopicResponse::default().with_name(topic.name).with_partitions(answers));
+            response.responses.push(
+                ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(answers),
+            );
         }
         if wishes.is_empty() {
             return response;
         }
-        let done = self.router().ask_controller(Reassign(wishes)).await;
+        let done = self.reassign(&view, &wishes).await;
         (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &done);
         if done.as_ref().is_err_and(|error| matches!(error.kind(), Kind::Retry | Kind::NotLeader)) {
             return response.with_error_code(NOT_CONTROLLER);
         }
-        for (result, (topic, part)) in done.unwrap_or_default().iter().zip(answered_at) {
-            let answer = &mut response.responses[topic].partitions[part];
+        let done = done.unwrap_or_default();
+        for (group, topic, part) in answered_at {
+            let (Some(result), answer) = (done.get(&group), &mut response.responses[topic].partitions[part])
+            else {
+                continue;
+            };
             (answer.error_code, answer.error_message) = outcome(Api::AlterPartitionReassignments, result);
             if result.as_ref().is_err_and(|error| error.code == Code::InvalidReplication) {
                 answer.error_code = codes::INVALID_REPLICA_ASSIGNMENT;
             }
         }
-        // Whoever lists them next must not take them for done.
-        self.router().catch_up(self.shard()).await;
         response
     }
 
-    /// What the controller is asked for a partition, if anything.
-    fn wish(
+    /// Starts moving partitions to these brokers; an empty list cancels a move. This core knows of it when this returns.
+    pub(super) async fn reassign(
         &self,
+        view: &MetadataView,
+        wishes: &BTreeMap<GroupId, &[BrokerId]>,
+    ) -> Result<BTreeMap<GroupId, Result<()>>> {
+        let moves = wishes.iter().map(|(group, brokers)| (*group, targets(view, *group, brokers)));
+        let results = self.router().ask_controller(Reassign(moves.collect())).await?;
+        let started = wishes
+            .iter()
+            .zip(&results)
+            .filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
+        let counts = started.map(|((group, brokers), _)| (*group, brokers.len())).collect();
+        for change in factor_changes(view, &counts) {
+            self.router().ask_controller(ChangeMetadata(Box::new(change.into()))).await?;
+        }
+        // A client that lists reassignments next must not take them for done.
+        self.router().catch_up(self.shard()).await;
+        Ok(wishes.keys().copied().zip(results).collect())
+    }
+
+    /// What the controller is asked for a partition, if anything.
+    fn wish<'a>(
+        &self,
+        view: &MetadataView,
         partition: &Partition,
-        to: Option<&[BrokerId]>,
+        to: Option<&'a [BrokerId]>,
         may_resize: bool,
-    ) -> Result<Option<(GroupId, Vec<Target>)>, Refusal> {
+    ) -> Checked<Option<(GroupId, &'a [BrokerId])>> {
+        let listed = view.partition(partition.group).map(|(topic, _)| listed_count(topic, partition));
         let to = match to {
             None if partition.moving.is_none() => return Err(NOT_MOVING),
             None => &[],
             Some(to) if to.is_empty() || to.iter().any(|broker| broker.0 < 0) => return Err(NO_BROKERS),
-            Some(to) if !may_resize && to.len() != partition.wanted().len() => return Err(OTHER_FACTOR),
+            Some(to) if !may_resize && Some(to.len()) != listed => return Err(OTHER_FACTOR),
             Some(to) if self.router().is_alone() => {
                 return (self.brokers().placed(partition).replicas == to).then_some(None).ok_or(ALONE);
             }
+            Some(to) if to.len() > REPLICAS_MAX => return Err(NO_BROKERS),
             Some(to) => to,
         };
-        Ok(Some((partition.group, to.iter().map(|broker| (NodeId(broker.0 as u32), None)).collect())))
+        Ok(Some((partition.group, to)))
     }
 
     pub(super) fn list_reassignments(
@@ -162,36 +243,46 @@ impl<H: Host> Connection<H> {
     pub(super) async fn elect_leaders(
         &self,
         request: ElectLeadersRequest,
-        _version: i16,
-    ) -> ElectLeadersResponse {
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
         let (view, is_of_all) = (self.view(), request.topic_partitions.is_none());
         let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
         let asked: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
             None => view.topics().map(|topic| whole(topic)).collect(),
             Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
         };
-        let named = asked
-            .iter()
-            .flat_map(|(topic, numbers)| numbers.iter().flat_map(|number| find(&view, topic, *number)));
-        let refused = self.elect(named, request.election_type).await;
-        let results = asked.into_iter().map(|(topic, numbers)| {
-            let results = numbers.into_iter().filter_map(|number| {
+        let named =
+            asked.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
+        let mut distinct = BTreeMap::new();
+        for (done, (topic, number)) in named.enumerate() {
+            distinct.extend(find(&view, topic, number).map(|partition| (partition.group, partition)));
+            self.pace(done).await;
+        }
+        let refused = self.elect(distinct.into_values(), request.election_type).await;
+        let mut topics = EncodedList::new(header);
+        for (topic, numbers) in asked {
+            let mut results = EncodedList::new(header);
+            for number in numbers {
                 let refusal =
                     find(&view, &topic, number).map_or_else(Some, |one| refused.get(&one.group).copied());
                 let result = PartitionResult::default()
                     .with_partition_id(number)
-                    .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code));
+                    .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
+                    .with_error_message(refusal.map(|(_, why)| StrBytes::from_static_str(why)));
                 // Whoever asks for all hears of those that needed it.
-                (!is_of_all || refusal != Some(NOT_NEEDED))
-                    .then(|| result.with_error_message(refusal.map(|(_, why)| text(why))))
-            });
-            ReplicaElectionResult::default().with_partition_result(results.collect()).with_topic(topic)
-        });
-        ElectLeadersResponse::default().with_replica_election_results(results.collect())
+                if !is_of_all || refusal != Some(NOT_NEEDED) {
+                    self.push(&mut results, result).await;
+                }
+            }
+            let entry = ReplicaElectionResult::default().with_topic(topic);
+            topics.push_nested(results, |results| entry.clone().with_partition_result(results));
+            self.pace(topics.count()).await;
+        }
+        topics.finish(|topics| ElectLeadersResponse::default().with_replica_election_results(topics))
     }
 
     /// Gives the partitions that have got no new leader, and why.
-    async fn elect(
+    pub(super) async fn elect(
         &self,
         partitions: impl Iterator<Item = &Partition>,
         kind: i8,

@@ -1,17 +1,26 @@
-//! Where a client wants the partitions of a topic to lie. How many replicas they have is its to say; on which nodes and cores
-//! they lie is the cluster's own business, and a node that is alone is the only one to be named.
+//! Manual replica assignments of new partitions. They are validated first; then the controller creates the partitions where it
+//! would anyway, and the empty partitions are reassigned before the client gets its response.
 
+use super::moves::{PREFERRED, listed_count};
+use crate::connection::Connection;
 use crate::setup::Setup;
-use flumen_engine::metadata::{MetadataView, Topic};
+use flumen_engine::metadata::{MetadataView, Node, Partition, Topic};
+use flumen_io::Host;
 use flumen_kafka::codes;
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
 use flumen_kafka::messages::create_topics_request::CreatableTopic;
-use flumen_model::NodeId;
-use std::collections::BTreeSet;
+use flumen_model::node::limits::REPLICAS_MAX;
+use flumen_model::{Error, GroupId, NodeId, Result};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Kafka's code and why.
 pub(super) type Refusal = (i16, &'static str);
+
+/// The response does not wait longer for replicas and leaders to arrive. They arrive later all the same.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 const ELSEWHERE: Refusal = (
     codes::INVALID_REPLICA_ASSIGNMENT,
@@ -19,8 +28,8 @@ const ELSEWHERE: Refusal = (
 );
 const MISPLACED: Refusal = (
     codes::INVALID_REPLICA_ASSIGNMENT,
-    "name as many different brokers of this cluster for each partition as it can have replicas, which is 1, or 3 from three \
-     nodes on: where the replicas lie is the cluster's to decide",
+    "assign every partition of the topic to the same number of different brokers, from 1 to 3, that are in the cluster and not \
+     leaving it",
 );
 const GAPS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "partitions are numbered from 0, without gaps");
 const MISCOUNTED: Refusal =
@@ -35,7 +44,7 @@ pub(super) fn size_of(
     asked: &CreatableTopic,
     setup: &Setup,
     view: &MetadataView,
-) -> Result<(u32, i16), Refusal> {
+) -> std::result::Result<(u32, i16), Refusal> {
     if asked.assignments.is_empty() {
         let partitions = match asked.num_partitions {
             -1 => setup.config.default_partitions,
@@ -52,12 +61,9 @@ pub(super) fn size_of(
         return Err(GAPS);
     }
     let replicas = asked.assignments[0].broker_ids.len();
-    let factor = i16::try_from(replicas).ok().and_then(|asked| view.replication_factor(asked).ok());
-    let is_given = factor.is_some_and(|factor| factor.replicas(view.size()) == replicas);
-    if !(is_given && asked.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view))) {
-        return Err(misplaced(setup));
-    }
-    Ok((numbers.len() as u32, replicas as i16))
+    let is_valid = (1..=REPLICAS_MAX).contains(&replicas)
+        && asked.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
+    if is_valid { Ok((numbers.len() as u32, replicas as i16)) } else { Err(misplaced(setup)) }
 }
 
 /// Why a topic can't grow as it is asked to.
@@ -71,9 +77,10 @@ pub(super) fn refuse_growth(
     if usize::try_from(asked.count).ok() != Some(topic.partitions.len() + assignments.len()) {
         return Some(MISCOUNTED);
     }
-    let replicas = topic.partitions[0].wanted().len();
-    let is_taken = assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
-    (!is_taken).then(|| misplaced(setup))
+    // With replication factor 2 a client may name the listed replicas, or all three.
+    let counts = [listed_count(topic, &topic.partitions[0]), topic.partitions[0].wanted().len()];
+    let fits = |count| assignments.iter().all(|one| is_taken(&one.broker_ids, count, setup, view));
+    (!counts.into_iter().any(fits)).then(|| misplaced(setup))
 }
 
 /// Whether these are as many different brokers as a partition has replicas. A core that is shown as a broker can't be chosen.
@@ -81,11 +88,71 @@ fn is_taken(brokers: &[BrokerId], replicas: usize, setup: &Setup, view: &Metadat
     if setup.listener.is_none() {
         return matches!((brokers, &setup.brokers[..]), ([replica], [node]) if replica.0 == node.id);
     }
-    let is_node = |id: i32| u32::try_from(id).is_ok_and(|id| view.node(NodeId(id)).is_some());
-    let different: BTreeSet<i32> = brokers.iter().map(|broker| broker.0).filter(|id| is_node(*id)).collect();
-    different.len() == replicas && brokers.len() == replicas
+    let is_node =
+        |id: &i32| u32::try_from(*id).is_ok_and(|id| view.node(NodeId(id)).is_some_and(Node::counts));
+    brokers.len() == replicas
+        && brokers.iter().map(|broker| broker.0).filter(is_node).collect::<BTreeSet<_>>().len() == replicas
 }
 
 fn misplaced(setup: &Setup) -> Refusal {
     if setup.listener.is_none() { ELSEWHERE } else { MISPLACED }
+}
+
+impl<H: Host> Connection<H> {
+    /// Moves partitions that were just created to their assigned brokers, the first of which leads.
+    pub(super) async fn follow_assignments<'a>(
+        &self,
+        topic: &str,
+        assignments: impl Iterator<Item = (i32, &'a [BrokerId])>,
+    ) -> Result<()> {
+        let mut assignments = assignments.peekable();
+        if assignments.peek().is_none() || self.router().is_alone() {
+            return Ok(());
+        }
+        self.router().catch_up(self.shard()).await;
+        let view = self.view();
+        let differing = assignments.filter_map(|(number, brokers)| {
+            let partition = super::partition(view.topic(topic)?, number).ok()?;
+            let is_there =
+                partition.wanted().iter().zip(brokers).all(|(has, named)| has.node.0 as i32 == named.0);
+            // In a cluster of two only one node votes, and it leads whatever the order.
+            let is_fixed = brokers.len() == 2 && view.size() == 2;
+            (!is_there && !is_fixed).then_some((partition.group, brokers))
+        });
+        let differing: BTreeMap<GroupId, &[BrokerId]> = differing.collect();
+        if differing.is_empty() {
+            return Ok(());
+        }
+        let moved = self.reassign(&view, &differing).await;
+        moved.and_then(|results| results.into_values().collect::<Result<()>>()).map_err(|error| {
+            let message = format!(
+                "created the partitions of topic {topic}, but failed to move them to the assigned brokers: {}; then reassign them",
+                error.message
+            );
+            Error::new(error.code, message)
+        })?;
+        self.await_arrival(&Vec::from_iter(differing.into_keys())).await;
+        Ok(())
+    }
+
+    /// Waits until the partitions have moved and their first replicas lead, unless a replica is offline.
+    async fn await_arrival(&self, groups: &[GroupId]) {
+        let host = self.server.host();
+        let deadline = host.now().plus(ARRIVAL_TIMEOUT);
+        let is_pending = |view: &MetadataView, partition: &Partition| {
+            let leader = self.router().place_of(view, partition.group).map(|(node, _)| node);
+            let has_arrived = partition.moving.is_none() && leader == Some(partition.replicas[0].node);
+            !has_arrived && !view.is_any_away(&partition.places())
+        };
+        while host.now() < deadline {
+            let view = self.view();
+            let partitions = groups.iter().filter_map(|group| Some(view.partition(*group)?.1));
+            let pending: Vec<_> = partitions.filter(|partition| is_pending(&view, partition)).collect();
+            if pending.is_empty() {
+                return;
+            }
+            self.elect(pending.into_iter().filter(|partition| partition.moving.is_none()), PREFERRED).await;
+            host.sleep(POLL_EVERY).await;
+        }
+    }
 }

@@ -1,12 +1,17 @@
-//! Committed positions of consumer groups, which are those of the native subscriptions of the same names: committed,
-//! fetched, deleted; and the groups themselves deleted.
+//! Committed offsets of consumer groups, which are those of the native subscriptions of the same names: committed and deleted; and
+//! the groups themselves deleted.
 
+use super::bounded::SLICE;
 use crate::connection::Connection;
-use crate::handlers::{code_of, name_of, signed, text};
+use crate::handlers::code_of;
+use crate::{Coded, code_on};
+use bytes::Bytes;
+use flumen_cores::{Describe, only};
 use flumen_engine::groups::{
-    CommitOffsets, CommittedOffset, DeleteGroups, DeleteOffsets, FetchOffsets, TopicOffsets,
+    ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };
-use flumen_engine::positions::{Entry, Position, check_metadata};
+use flumen_engine::metadata::{MetadataView, Topic};
+use flumen_engine::positions::{Entry, check_metadata};
 use flumen_io::Host;
 use flumen_kafka::messages::delete_groups_response::DeletableGroupResult;
 use flumen_kafka::messages::offset_commit_request::OffsetCommitRequestPartition;
@@ -16,25 +21,17 @@ use flumen_kafka::messages::offset_commit_response::{
 use flumen_kafka::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use flumen_kafka::messages::offset_fetch_response::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
-};
 use flumen_kafka::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+    OffsetDeleteRequest, OffsetDeleteResponse,
 };
-use flumen_kafka::{Api, StrBytes, codes};
-use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
-use std::collections::BTreeMap;
+use flumen_kafka::{Api, EncodedList, Header, codes};
+use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
+use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::{Coded, code_on};
-
-/// Topics with their partitions, as a client names them.
-type Named = Vec<(TopicName, Vec<i32>)>;
-/// What is committed, in the order in which it was asked for.
-type Found = Vec<(TopicName, Vec<(i32, Option<Position>)>)>;
+type Partition = (TopicId, PartitionNumber);
 
 impl<H: Host> Connection<H> {
     pub(super) async fn commit_offsets(
@@ -42,38 +39,37 @@ impl<H: Host> Connection<H> {
         request: OffsetCommitRequest,
         version: i16,
     ) -> OffsetCommitResponse {
-        let mut offsets = Vec::new();
+        // Of two entries for one partition the later counts.
+        let (view, mut latest) = (self.view(), BTreeMap::new());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
-            let known = self.view().topic(topic.name.as_str()).cloned();
+            let known = view.topic(topic.name.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION);
             let partitions = topic.partitions.into_iter().map(|part| {
-                let topic = known.as_ref().ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION);
-                let topic =
-                    topic.and_then(|topic| super::partition(topic, part.partition_index).map(|_| topic.id));
-                let code = match topic.and_then(|topic| entry(topic, &part)) {
-                    Ok(entry) => {
-                        offsets.push(entry);
-                        codes::NONE
-                    }
-                    Err(code) => code,
-                };
-                let answer =
-                    OffsetCommitResponsePartition::default().with_partition_index(part.partition_index);
-                answer.with_error_code(code)
+                let taken = known.and_then(|topic| entry(topic, &part));
+                let taken = taken.map(|(partition, entry)| latest.insert(partition, entry));
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(part.partition_index)
+                    .with_error_code(taken.err().unwrap_or(codes::NONE))
             });
             let partitions = partitions.collect();
             topics
                 .push(OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions));
         }
-        let question = CommitOffsets {
+        let cleared: Vec<_> =
+            latest.iter().filter(|(_, entry)| entry.is_none()).map(|(key, _)| *key).collect();
+        let commit = CommitOffsets {
             group: request.group_id.as_str().to_owned(),
             generation: request.generation_id_or_member_epoch,
             member: request.member_id.as_str().to_owned(),
             instance: request.group_instance_id.map(|instance| instance.as_str().to_owned()),
             is_native: false,
-            offsets,
+            offsets: latest.into_values().flatten().collect(),
         };
-        if let Err(error) = self.router().ask_groups(question).await {
+        let committed = match cleared.is_empty() {
+            true => self.router().ask_groups(commit).await,
+            false => Box::pin(self.clear_offsets(&view, commit, cleared)).await,
+        };
+        if let Err(error) = committed {
             let code = match error.code {
                 // Older clients do not know that a group can be missing.
                 Code::UnknownSubscription if version < 9 => Code::IllegalGeneration.kafka(),
@@ -85,82 +81,81 @@ impl<H: Host> Connection<H> {
         OffsetCommitResponse::default().with_topics(topics)
     }
 
-    pub(super) async fn fetch_offsets(
-        self: &Rc<Self>,
-        request: OffsetFetchRequest,
-        version: i16,
-    ) -> OffsetFetchResponse {
-        if version < 8 {
-            let wanted: Option<Named> = request.topics.map(|topics| {
-                topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
-            });
-            let found = self.committed(request.group_id.as_str(), wanted.clone()).await;
-            return single(found, wanted.unwrap_or_default(), version);
+    /// Commits, and deletes the committed offsets of other partitions.
+    ///
+    /// A queue's own group is never told that it has no offset, but that it has offset 0. A member that clears its offset because
+    /// that is out of range would do so forever, so it is moved to the log start instead.
+    async fn clear_offsets(
+        &self,
+        view: &MetadataView,
+        mut commit: CommitOffsets,
+        mut cleared: Vec<Partition>,
+    ) -> Result<()> {
+        let queue = view.topic(&commit.group).filter(|topic| topic.settings.is_queue());
+        if let Some(queue) = queue.filter(|_| !commit.member.is_empty()) {
+            for (topic, partition) in cleared.extract_if(.., |(topic, _)| *topic == queue.id) {
+                let offset = self.log_start(view, queue, partition).await?;
+                commit.offsets.push(Entry {
+                    topic,
+                    partition,
+                    offset,
+                    leader_epoch: -1,
+                    metadata: "".into(),
+                });
+            }
         }
-        let mut groups = Vec::with_capacity(request.groups.len());
-        for group in request.groups {
-            let wanted = group.topics.map(|topics| {
-                topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
-            });
-            let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-            groups.push(match self.committed(group.group_id.as_str(), wanted).await {
-                Err(code) => answer.with_error_code(code),
-                Ok(found) => answer.with_topics(found.into_iter().map(topic_of_many).collect()),
-            });
+        match self.router().ask_groups(ClearOffsets { commit: commit.clone(), cleared }).await {
+            // A coordinator of an older release cannot clear offsets. The valid part must not be lost for that.
+            Err(error) if error.code == Code::Unsupported => {
+                self.router().ask_groups(commit).await?;
+                Err(Error::new(Code::InvalidRequest, error.message))
+            }
+            result => result,
         }
-        OffsetFetchResponse::default().with_groups(groups)
     }
 
-    /// What a group has committed for what is wanted, or for everything.
-    async fn committed(&self, group: &str, wanted: Option<Named>) -> Coded<Found> {
-        let view = self.view();
-        let of = wanted.as_ref().map(|wanted| {
-            let known =
-                wanted.iter().filter_map(|(name, numbers)| Some((view.topic(name.as_str())?.id, numbers)));
-            let each = |(topic, numbers): (TopicId, &Vec<i32>)| {
-                let numbers = numbers.iter().filter_map(|number| u32::try_from(*number).ok());
-                numbers.map(|number| (topic, PartitionNumber(number))).collect::<Vec<_>>()
-            };
-            known.flat_map(each).collect()
-        });
-        let question = FetchOffsets { group: group.to_owned(), of };
-        let committed =
-            self.router().ask_groups(question).await.map_err(|error| code_on(Api::OffsetFetch, &error))?;
-        let mut found: BTreeMap<(TopicName, i32), Position> = BTreeMap::new();
-        for CommittedOffset { topic, partition, position } in committed {
-            if let Some(topic) = view.topic_by_id(topic) {
-                found.insert((name_of(topic), partition.0 as i32), position);
-            }
-        }
-        let Some(wanted) = wanted else {
-            let mut all: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
-            for ((topic, number), position) in found {
-                all.entry(topic).or_default().push((number, Some(position)));
-            }
-            return Ok(all.into_iter().collect());
-        };
-        let with_positions = wanted.into_iter().map(|(name, numbers)| {
-            let positions = numbers.into_iter().map(|number| (number, found.remove(&(name.clone(), number))));
-            let positions = positions.collect();
-            (name, positions)
-        });
-        Ok(with_positions.collect())
+    async fn log_start(&self, view: &MetadataView, topic: &Topic, number: PartitionNumber) -> Result<Offset> {
+        let retry = || Error::new(Code::NotReady, "the partition has no leader at the moment: retry");
+        let group = topic.partitions[number.0 as usize].group;
+        let (node, shard) = self.router().place_of(view, group).ok_or_else(retry)?;
+        let described = self.router().ask_at(node, shard, Describe(vec![group])).await.and_then(only);
+        described.map(|partition| partition.log_start).map_err(|_| retry())
     }
 
     pub(super) async fn delete_groups(
-        self: &Rc<Self>,
+        &self,
         request: DeleteGroupsRequest,
-        _version: i16,
-    ) -> DeleteGroupsResponse {
-        let names = request.groups_names;
-        let question = DeleteGroups { groups: names.iter().map(|name| name.as_str().to_owned()).collect() };
-        let deleted = self.router().ask_groups(question).await;
-        let deleted = deleted.unwrap_or_else(|error| vec![Err(error); names.len()]);
-        let results = names.into_iter().zip(deleted).map(|(name, deleted)| {
-            let code = code_of(Api::DeleteGroups, &deleted);
-            DeletableGroupResult::default().with_group_id(name).with_error_code(code)
-        });
-        DeleteGroupsResponse::default().with_results(results.collect())
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        // Each deletion is an entry in the coordinator's log, so a long list is reduced to the groups that exist.
+        let mut existing: Option<BTreeSet<Box<str>>> = None;
+        if request.groups_names.len() > SLICE {
+            let listed = self.router().ask_groups(ListGroups).await.ok();
+            existing = listed.map(|listed| listed.into_iter().map(|group| group.group).collect());
+        }
+        let mut results = EncodedList::new(header);
+        for names in request.groups_names.chunks(SLICE) {
+            let may_exist = |name: &str| existing.as_ref().is_none_or(|existing| existing.contains(name));
+            let is_sent: Vec<bool> = names.iter().map(|name| may_exist(name)).collect();
+            let sent = names.iter().zip(&is_sent).filter(|(_, is_sent)| **is_sent);
+            let groups: Vec<String> = sent.map(|(name, _)| name.as_str().to_owned()).collect();
+            let mut deleted = match groups.len() {
+                0 => Vec::new(),
+                count => (self.router().ask_groups(DeleteGroups { groups }).await)
+                    .unwrap_or_else(|error| vec![Err(error); count]),
+            }
+            .into_iter();
+            for (name, is_sent) in names.iter().zip(is_sent) {
+                let result =
+                    is_sent.then(|| deleted.next()).flatten().unwrap_or_else(|| Err(unknown_group("")));
+                if let (Ok(()), Some(existing)) = (&result, &mut existing) {
+                    existing.remove(name.as_str());
+                }
+                let entry = DeletableGroupResult::default().with_group_id(name.clone());
+                self.push(&mut results, entry.with_error_code(code_of(Api::DeleteGroups, &result))).await;
+            }
+        }
+        results.finish(|results| DeleteGroupsResponse::default().with_results(results))
     }
 
     pub(super) async fn delete_offsets(
@@ -168,29 +163,31 @@ impl<H: Host> Connection<H> {
         request: OffsetDeleteRequest,
         _version: i16,
     ) -> OffsetDeleteResponse {
-        let view = self.view();
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            request.topics.into_iter().partition(|topic| view.topic(topic.name.as_str()).is_some());
-        let topics = known.iter().filter_map(|topic| {
-            let numbers = topic.partitions.iter().filter_map(|part| u32::try_from(part.partition_index).ok());
-            Some(TopicOffsets {
-                topic: view.topic(topic.name.as_str())?.id,
-                name: topic.name.as_str().to_owned(),
-                partitions: numbers.map(PartitionNumber).collect(),
-            })
+        let (view, mut known) = (self.view(), BTreeMap::<&str, (TopicId, BTreeSet<u32>)>::new());
+        for (done, named) in request.topics.iter().enumerate() {
+            self.pace(done).await;
+            let Some(topic) = view.topic(named.name.as_str()) else { continue };
+            let numbers = named.partitions.iter().filter_map(|part| u32::try_from(part.partition_index).ok());
+            let (_, all) = known.entry(topic.name.as_str()).or_insert((topic.id, BTreeSet::new()));
+            all.extend(numbers.filter(|number| *number < TOPIC_PARTITIONS_MAX));
+        }
+        let topics = known.iter().map(|(name, (topic, numbers))| TopicOffsets {
+            topic: *topic,
+            name: (*name).to_owned(),
+            partitions: numbers.iter().copied().map(PartitionNumber).collect(),
         });
         let question =
             DeleteOffsets { group: request.group_id.as_str().to_owned(), topics: topics.collect() };
-        let deleted = match self.router().ask_groups(question).await {
-            Ok(deleted) => deleted,
+        let deleted: BTreeMap<&str, Result<()>> = match self.router().ask_groups(question).await {
+            Ok(deleted) => known.into_keys().zip(deleted).collect(),
             Err(error) => {
                 return OffsetDeleteResponse::default().with_error_code(code_on(Api::OffsetDelete, &error));
             }
         };
-        let code = |deleted: &Result<()>| code_of(Api::OffsetDelete, deleted);
-        let unknown = unknown.into_iter().map(|topic| (topic, codes::UNKNOWN_TOPIC_OR_PARTITION));
-        let answered = known.into_iter().zip(deleted.iter().map(code)).chain(unknown);
-        let topics = answered.map(|(topic, code)| {
+        let topics = request.topics.into_iter().map(|topic| {
+            let result = deleted.get(topic.name.as_str());
+            let code =
+                result.map_or(codes::UNKNOWN_TOPIC_OR_PARTITION, |result| code_of(Api::OffsetDelete, result));
             let partitions = topic.partitions.iter().map(|part| {
                 OffsetDeleteResponsePartition::default()
                     .with_partition_index(part.partition_index)
@@ -202,63 +199,17 @@ impl<H: Host> Connection<H> {
     }
 }
 
-/// A position to commit, or why not this one.
-fn entry(topic: TopicId, part: &OffsetCommitRequestPartition) -> Coded<Entry> {
+/// The partition and what to commit there. A negative offset gives `None`, which clears the committed offset.
+fn entry(topic: &Topic, part: &OffsetCommitRequestPartition) -> Coded<(Partition, Option<Entry>)> {
+    let partition = super::partition(topic, part.partition_index)?.number;
     let metadata = part.committed_metadata.as_ref().map_or("", |metadata| metadata.as_str());
     check_metadata(metadata).map_err(|error| error.code.kafka())?;
-    let offset = u64::try_from(part.committed_offset).map_err(|_| Code::InvalidRequest.kafka())?;
-    Ok(Entry {
-        topic,
-        partition: PartitionNumber(part.partition_index as u32),
+    let entry = u64::try_from(part.committed_offset).ok().map(|offset| Entry {
+        topic: topic.id,
+        partition,
         offset: Offset(offset),
         leader_epoch: part.committed_leader_epoch.max(-1),
         metadata: metadata.into(),
-    })
-}
-
-/// Offset, leader epoch and metadata as the wire has them; −1 where nothing is committed.
-fn shown(position: Option<Position>) -> (i64, i32, Option<StrBytes>) {
-    match position {
-        None => (-1, -1, Some(StrBytes::new())),
-        Some(position) => (signed(position.offset.0), position.leader_epoch, Some(text(position.metadata))),
-    }
-}
-
-/// The answer for one group, before there could be several in a request. Before version 2 an error stands at each partition
-/// that was asked for.
-fn single(found: Coded<Found>, wanted: Named, version: i16) -> OffsetFetchResponse {
-    let response = OffsetFetchResponse::default();
-    let (found, code) = match found {
-        Err(code) if version >= 2 => return response.with_error_code(code),
-        Err(code) => {
-            let nowhere = |numbers: Vec<i32>| numbers.into_iter().map(|number| (number, None)).collect();
-            (wanted.into_iter().map(|(name, numbers)| (name, nowhere(numbers))).collect(), code)
-        }
-        Ok(found) => (found, codes::NONE),
-    };
-    let topics = found.into_iter().map(|(name, positions)| {
-        let partitions = positions.into_iter().map(|(number, position)| {
-            let (offset, epoch, metadata) = shown(position);
-            OffsetFetchResponsePartition::default()
-                .with_partition_index(number)
-                .with_committed_offset(offset)
-                .with_committed_leader_epoch(epoch)
-                .with_metadata(metadata)
-                .with_error_code(code)
-        });
-        OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
     });
-    response.with_topics(topics.collect())
-}
-
-fn topic_of_many((name, positions): (TopicName, Vec<(i32, Option<Position>)>)) -> OffsetFetchResponseTopics {
-    let partitions = positions.into_iter().map(|(number, position)| {
-        let (offset, epoch, metadata) = shown(position);
-        OffsetFetchResponsePartitions::default()
-            .with_partition_index(number)
-            .with_committed_offset(offset)
-            .with_committed_leader_epoch(epoch)
-            .with_metadata(metadata)
-    });
-    OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+    Ok(((topic.id, partition), entry))
 }

@@ -1,8 +1,10 @@
 //! What partitions hold: records deleted up to an offset, bytes on disk, producers that are remembered.
 
+use super::bounded::{Repeats, SLICE};
 use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
+use bytes::Bytes;
 use flumen_cores::{DeleteRecords, DiskBytes, Producers};
 use flumen_io::Host;
 use flumen_kafka::messages::delete_records_response::{
@@ -16,8 +18,9 @@ use flumen_kafka::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeProducersRequest, DescribeProducersResponse, ProducerId,
 };
-use flumen_kafka::{Api, codes};
-use flumen_model::{Code, Offset};
+use flumen_kafka::{Api, EncodedList, Header, codes};
+use flumen_model::{Code, GroupId, Offset, Result};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// Deletes everything that can be read.
@@ -71,19 +74,22 @@ impl<H: Host> Connection<H> {
     ) -> DescribeLogDirsResponse {
         let view = self.view();
         let wanted = request.topics.map(|topics| {
-            let named = topics.into_iter().map(|topic| (topic.topic, topic.partitions));
-            named.collect::<std::collections::BTreeMap<_, _>>()
+            let mut wanted = BTreeSet::<GroupId>::new();
+            for named in topics {
+                let Some(topic) = view.topic(named.topic.as_str()) else { continue };
+                let found =
+                    named.partitions.iter().filter_map(|number| super::partition(topic, *number).ok());
+                wanted.extend(found.map(|partition| partition.group));
+            }
+            wanted
         });
-        let is_wanted = |topic: &flumen_kafka::messages::TopicName, number: i32| match &wanted {
-            None => true,
-            Some(wanted) => wanted.get(topic).is_some_and(|numbers| numbers.contains(&number)),
-        };
+        let is_wanted = |group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&group));
         let mut asked = Vec::new();
         let mut topics = Vec::new();
         for topic in view.topics() {
             let name = name_of(topic);
             let mut partitions = Vec::new();
-            for part in topic.partitions.iter().filter(|part| is_wanted(&name, part.number.0 as i32)) {
+            for part in topic.partitions.iter().filter(|part| is_wanted(part.group)) {
                 // Each broker speaks of its own disk.
                 let Ok(shard) = self.shard_of(part) else { continue };
                 asked.push((shard, part.group));
@@ -110,40 +116,45 @@ impl<H: Host> Connection<H> {
     }
 
     pub(super) async fn describe_producers(
-        self: &Rc<Self>,
+        &self,
         request: DescribeProducersRequest,
-        _version: i16,
-    ) -> DescribeProducersResponse {
-        let mut asked = Vec::new();
-        let mut topics = Vec::with_capacity(request.topics.len());
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let (mut topics, mut repeats) = (EncodedList::new(header), Repeats::new());
         for topic in request.topics {
-            let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-            for number in topic.partition_indexes {
-                let mut answer = PartitionResponse::default().with_partition_index(number);
-                match self.place(&topic.name, number) {
-                    Ok((shard, group)) => asked.push((shard, group)),
-                    Err(code) => answer.error_code = code,
+            let mut partitions = EncodedList::new(header);
+            for numbers in topic.partition_indexes.chunks(SLICE) {
+                let places: Vec<_> = numbers.iter().map(|number| self.place(&topic.name, *number)).collect();
+                let distinct: BTreeSet<_> =
+                    places.iter().flatten().copied().filter(|(_, group)| repeats.allows(group)).collect();
+                let found = self.ask_owners(distinct.iter().copied().collect(), Producers).await;
+                let found: BTreeMap<_, _> = distinct.into_iter().zip(found).collect();
+                for (number, place) in numbers.iter().zip(places) {
+                    let entry = PartitionResponse::default().with_partition_index(*number);
+                    match place.map(|place| (place.1, found.get(&place))) {
+                        Err(code) => _ = partitions.push(&entry.with_error_code(code)),
+                        Ok((group, Some(Ok(producers)))) if repeats.allows(&group) => {
+                            let entry = entry.with_active_producers(producers.iter().map(shown).collect());
+                            repeats.record(group, partitions.push(&entry));
+                        }
+                        Ok((_, Some(Err(error)))) => {
+                            partitions.push(&entry.with_error_code(code_on(Api::DescribeProducers, error)));
+                        }
+                        Ok(_) => {}
+                    }
                 }
-                partitions.push(answer);
+                self.server.host().yield_now().await;
             }
-            topics.push(TopicResponse::default().with_name(topic.name).with_partitions(partitions));
+            let entry = TopicResponse::default().with_name(topic.name);
+            topics.push_nested(partitions, |partitions| entry.clone().with_partitions(partitions));
+            self.pace(topics.count()).await;
         }
-        let mut found = self.ask_owners(asked, Producers).await.into_iter();
-        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            if part.error_code != codes::NONE {
-                continue;
-            }
-            match found.next().expect("every known partition was asked for") {
-                Ok(producers) => part.active_producers = producers.into_iter().map(shown).collect(),
-                Err(error) => part.error_code = code_on(Api::DescribeProducers, &error),
-            }
-        }
-        DescribeProducersResponse::default().with_topics(topics)
+        topics.finish(|topics| DescribeProducersResponse::default().with_topics(topics))
     }
 }
 
 /// A producer as Kafka shows it.
-fn shown(known: flumen_engine::producers::ProducerState) -> ProducerState {
+fn shown(known: &flumen_engine::producers::ProducerState) -> ProducerState {
     ProducerState::default()
         .with_producer_id(ProducerId(known.producer.0))
         .with_producer_epoch(i32::from(known.epoch))

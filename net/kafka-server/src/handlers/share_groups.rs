@@ -27,7 +27,7 @@ use flumen_kafka::messages::{
 };
 use flumen_kafka::share::Refusal;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
-use flumen_kafka::{Api, Header};
+use flumen_kafka::{Api, EncodedList, Header};
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,11 +81,9 @@ impl<H: Host> Connection<H> {
     pub(super) async fn describe_share_groups(
         &self,
         request: ShareGroupDescribeRequest,
-        _version: i16,
-    ) -> ShareGroupDescribeResponse {
-        let mut response = ShareGroupDescribeResponse::default();
-        for id in BTreeSet::from_iter(request.group_ids) {
-            let found = self.share_group(&id).await;
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let entry = |id, found: Result<ShareGroupDescription>| {
             let (code, message) = outcome(Api::ShareGroupDescribe, &found);
             let mut group = described::DescribedGroup::default()
                 .with_group_id(id)
@@ -99,18 +97,21 @@ impl<H: Host> Connection<H> {
                     .with_assignor_name(text(live.assignor))
                     .with_members(live.members.into_iter().map(|one| member(&self.view(), one)).collect());
             }
-            if request.include_authorized_operations {
-                group.authorized_operations = GROUP_OPERATIONS;
+            match request.include_authorized_operations {
+                true => group.with_authorized_operations(GROUP_OPERATIONS),
+                false => group,
             }
-            response.groups.push(group);
-        }
-        response
+        };
+        let describe = |groups| DescribeShareGroups { groups };
+        let groups = self.describe_each(header, &request.group_ids, describe, entry).await;
+        groups.finish(|groups| ShareGroupDescribeResponse::default().with_groups(groups))
     }
 
     pub(super) async fn describe_share_offsets(&self, header: Header, body: Bytes) -> Result<Bytes> {
         let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
         for asked in share_offsets::read(header, body)?.groups.iter().filter(|one| seen.insert(&one.group_id))
         {
+            self.pace(groups.len()).await;
             let (topics, refusal) = match self.share_offsets(asked).await {
                 Ok(topics) => (topics, Refusal::default()),
                 Err(error) => (Vec::new(), refusal(header.api, &error)),
@@ -136,10 +137,14 @@ impl<H: Host> Connection<H> {
                     .collect()
             }
         };
-        let groups = named
-            .iter()
-            .flat_map(|(name, numbers)| numbers.iter().flat_map(|number| group_of(view, name, *number)));
-        let found = all_led(self.router().count_shared(view, &asked.group_id, groups).await)?;
+        let mut groups = BTreeSet::new();
+        for (done, (name, number)) in
+            named.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, one))).enumerate()
+        {
+            groups.extend(group_of(view, name, *number));
+            self.pace(done).await;
+        }
+        let found = all_led(self.router().count_shared(view, &asked.group_id, groups.into_iter()).await)?;
         let offset = |name: &str, number| {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
             match group_of(view, name, number).map(|group| &found[&group]) {
@@ -153,10 +158,18 @@ impl<H: Host> Connection<H> {
                 Ok(Ok(None)) | Err(_) => unknown,
             }
         };
-        let topics = named.iter().map(|(name, numbers)| {
-            (name.clone(), id_of(view, name), numbers.iter().map(|number| offset(name, *number)).collect())
-        });
-        Ok(topics.collect())
+        let mut topics = Vec::with_capacity(named.len());
+        for (name, numbers) in named {
+            let mut partitions = Vec::with_capacity(numbers.len());
+            for number in numbers {
+                partitions.push(offset(&name, number));
+                self.pace(partitions.len()).await;
+            }
+            let id = id_of(view, &name);
+            topics.push((name, id, partitions));
+            self.pace(topics.len()).await;
+        }
+        Ok(topics)
     }
 
     pub(super) async fn alter_share_offsets(
@@ -204,8 +217,8 @@ impl<H: Host> Connection<H> {
     pub(super) async fn delete_share_offsets(
         &self,
         request: DeleteShareGroupOffsetsRequest,
-        _version: i16,
-    ) -> DeleteShareGroupOffsetsResponse {
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
         let (name, view, api) = (request.group_id.as_str(), &self.view(), Api::DeleteShareGroupOffsets);
         let named: BTreeSet<TopicId> =
             request.topics.iter().map(|topic| id_of(view, &topic.topic_name)).collect();
@@ -216,18 +229,20 @@ impl<H: Host> Connection<H> {
             self.alter_share_group(name, ShareChange::Forget(topics)).await
         };
         let forgotten = forgotten.await;
-        let topics = request.topics.iter().filter(|_| forgotten.is_ok()).map(|topic| {
+        let mut topics = EncodedList::new(header);
+        for topic in request.topics.iter().filter(|_| forgotten.is_ok()) {
             let (code, message) = outcome(api, &group_of(view, &topic.topic_name, 0));
-            DeletedTopic::default()
+            let entry = DeletedTopic::default()
                 .with_topic_name(topic.topic_name.clone())
                 .with_topic_id(id_of(view, &topic.topic_name).0)
                 .with_error_code(code)
-                .with_error_message(message)
-        });
+                .with_error_message(message);
+            self.push(&mut topics, entry).await;
+        }
         let (code, message) = outcome(api, &forgotten);
         let response =
             DeleteShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message);
-        response.with_responses(topics.collect())
+        topics.finish(|topics| response.clone().with_responses(topics))
     }
 }
 

@@ -3,8 +3,9 @@
 
 use crate::connection::Connection;
 use crate::handlers::{outcome, text};
-use flumen_cores::{CreateTopic, DeleteTopic, GrowTopic};
-use flumen_engine::metadata::topic_exists;
+use bytes::Bytes;
+use flumen_cores::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
+use flumen_engine::metadata::{Command, topic_exists};
 use flumen_io::Host;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
 use flumen_kafka::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -15,11 +16,10 @@ use flumen_kafka::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
-use flumen_kafka::{Api, StrBytes, TopicRef, codes};
+use flumen_kafka::{Api, EncodedList, Header, StrBytes, TopicRef, codes};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, Error, TopicId};
+use flumen_model::{Code, Error, Result, TopicId};
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use super::configs::source_of;
 use super::placement::{Refusal, refuse_growth, size_of};
@@ -28,28 +28,40 @@ use super::placement::{Refusal, refuse_growth, size_of};
 type Told = (i16, Option<StrBytes>);
 
 const REPEATED: Refusal = (codes::INVALID_REQUEST, "name each topic once in a request");
+const OTHER_NAME: Refusal =
+    (codes::INVALID_REQUEST, "the topic with this id has another name: give only one of them");
 
 impl<H: Host> Connection<H> {
     pub(super) async fn create_topics(
-        self: &Rc<Self>,
+        &self,
         request: CreateTopicsRequest,
-        version: i16,
-    ) -> CreateTopicsResponse {
-        let mut response = CreateTopicsResponse::default();
-        let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
-        for topic in request.topics {
-            if !repeated.contains(&topic.name) {
-                response.topics.push(self.create(topic, request.validate_only, version).await);
-            }
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let mut results = EncodedList::new(header);
+        let repeated = self.repeated(request.topics.iter().map(|topic| &topic.name)).await;
+        for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
+            results.push(&self.create(topic, request.validate_only, header.version).await);
+            // Validating alone places thousands of partitions without ever waiting.
+            self.server.host().yield_now().await;
         }
         let (code, message) = refused(REPEATED);
-        response.topics.extend(repeated.into_iter().map(|name| {
-            CreatableTopicResult::default()
-                .with_name(name)
-                .with_error_code(code)
-                .with_error_message(message.clone())
-        }));
-        response
+        for name in repeated {
+            let result = CreatableTopicResult::default().with_name(name).with_error_code(code);
+            self.push(&mut results, result.with_error_message(message.clone())).await;
+        }
+        results.finish(|results| CreateTopicsResponse::default().with_topics(results))
+    }
+
+    /// The names that come more than once. Nothing is done for any of them, as in Kafka.
+    async fn repeated(&self, names: impl Iterator<Item = &TopicName>) -> BTreeSet<TopicName> {
+        let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+        for (done, name) in names.enumerate() {
+            if !seen.insert(name) {
+                repeated.insert(name.clone());
+            }
+            self.pace(done).await;
+        }
+        repeated
     }
 
     async fn create(&self, asked: CreatableTopic, rehearse: bool, version: i16) -> CreatableTopicResult {
@@ -105,78 +117,86 @@ impl<H: Host> Connection<H> {
         self.router().ask_controller(create).await.map_err(told)?;
         if !rehearse {
             self.hear_of(asked.name.as_str(), 1).await;
+            let assignments = asked.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
+            self.follow_assignments(&asked.name, assignments).await.map_err(misplaced)?;
         }
-        let most = if replicas == -1 { self.shard().limits().default_replicas } else { usize::MAX };
+        let most = if replicas == -1 { self.shard().limits().default_replicas } else { replicas as usize };
         Ok((partitions, factor.replicas(view.size()).min(most) as i16))
     }
 
     pub(super) async fn delete_topics(
-        self: &Rc<Self>,
+        &self,
         request: DeleteTopicsRequest,
-        _version: i16,
-    ) -> DeleteTopicsResponse {
-        let by_name = request.topic_names.into_iter().map(|name| (Some(name), TopicId(uuid::Uuid::nil())));
-        let by_either = request.topics.into_iter().map(|topic| (topic.name, TopicId(topic.topic_id)));
-        let mut response = DeleteTopicsResponse::default();
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let by_name = request.topic_names.into_iter().map(|name| (Some(name), uuid::Uuid::nil()));
+        let by_either = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
+        let mut results = EncodedList::new(header);
         for (name, id) in by_name.chain(by_either) {
-            response.responses.push(self.delete(name, id).await);
+            let result = match name {
+                Some(name) if id.is_nil() => self.delete_by_name(name).await,
+                name => self.delete_by_id(TopicId(id), name).await,
+            };
+            self.push(&mut results, result).await;
         }
-        response
+        results.finish(|results| DeleteTopicsResponse::default().with_responses(results))
     }
 
-    async fn delete(&self, name: Option<TopicName>, id: TopicId) -> DeletableTopicResult {
-        let asked = match &name {
-            Some(name) => TopicRef::Name(name.as_str().to_owned()),
-            None => TopicRef::Id(id),
-        };
-        let known = self.topic(&asked);
-        let (name, id) = match (&known, name) {
-            (Ok(topic), _) => (super::name_of(topic), topic.id),
-            // One that was just made elsewhere may not be known here yet.
-            (Err(_), Some(name)) => (name, id),
-            (Err(code), None) => {
-                return DeletableTopicResult::default()
-                    .with_name(None)
-                    .with_topic_id(id.0)
-                    .with_error_code(*code);
-            }
-        };
+    /// The controller is asked even if this node does not know the topic: it may just have been created elsewhere.
+    async fn delete_by_name(&self, name: TopicName) -> DeletableTopicResult {
+        let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
         let deleted = self.router().ask_controller(DeleteTopic(name.as_str().to_owned())).await;
         if deleted.is_ok() {
             self.hear_no_more_of(id).await;
         }
-        let (code, message) = outcome(Api::DeleteTopics, &deleted);
-        DeletableTopicResult::default()
-            .with_name(Some(name))
-            .with_topic_id(id.0)
-            .with_error_code(code)
-            .with_error_message(message)
+        deletion(Some(name), id, outcome(Api::DeleteTopics, &deleted))
+    }
+
+    /// The controller gets the id: by now the name may belong to a newer topic.
+    async fn delete_by_id(&self, id: TopicId, given_name: Option<TopicName>) -> DeletableTopicResult {
+        let name = self.view().topic_by_id(id).map(|topic| super::name_of(topic));
+        // Clients that delete by id may send an empty name with it.
+        if name.is_some() && given_name.as_ref().is_some_and(|given| !given.is_empty()) && given_name != name
+        {
+            return deletion(given_name, id, refused(OTHER_NAME));
+        }
+        let command = ChangeMetadata(Box::new(Command::DeleteTopic { topic: id }));
+        let told = match self.router().ask_controller(command).await {
+            Err(error) if error.code == Code::UnknownTopic => (codes::UNKNOWN_TOPIC_ID, None),
+            Err(error) => outcome(Api::DeleteTopics, &Err::<(), _>(error)),
+            Ok(()) => {
+                self.hear_no_more_of(id).await;
+                (codes::NONE, None)
+            }
+        };
+        deletion(name.or(given_name), id, told)
     }
 
     pub(super) async fn create_partitions(
-        self: &Rc<Self>,
+        &self,
         request: CreatePartitionsRequest,
-        _version: i16,
-    ) -> CreatePartitionsResponse {
-        let mut response = CreatePartitionsResponse::default();
-        let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
-        for topic in request.topics {
-            if !repeated.contains(&topic.name) {
-                response.results.push(self.grow(topic, request.validate_only).await);
-            }
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        let mut results = EncodedList::new(header);
+        let repeated = self.repeated(request.topics.iter().map(|topic| &topic.name)).await;
+        for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
+            results.push(&self.grow(topic, request.validate_only).await);
+            self.server.host().yield_now().await;
         }
         let (code, message) = refused(REPEATED);
-        response.results.extend(repeated.into_iter().map(|name| {
-            CreatePartitionsTopicResult::default()
-                .with_name(name)
-                .with_error_code(code)
-                .with_error_message(message.clone())
-        }));
-        response
+        for name in repeated {
+            let result = CreatePartitionsTopicResult::default().with_name(name).with_error_code(code);
+            self.push(&mut results, result.with_error_message(message.clone())).await;
+        }
+        results.finish(|results| CreatePartitionsResponse::default().with_results(results))
     }
 
     async fn grow(&self, asked: CreatePartitionsTopic, rehearse: bool) -> CreatePartitionsTopicResult {
         let result = CreatePartitionsTopicResult::default().with_name(asked.name.clone());
+        if asked.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
+            // The assignments are checked against the topic as it is now.
+            self.router().catch_up(self.shard()).await;
+        }
         // The controller refuses a topic that it does not know.
         let known = self.topic(&TopicRef::Name(asked.name.as_str().to_owned()));
         let refusal = known.ok().and_then(|topic| refuse_growth(&asked, &topic, &self.setup, &self.view()));
@@ -186,10 +206,16 @@ impl<H: Host> Connection<H> {
         }
         let (name, partitions) = (asked.name.as_str().to_owned(), u32::try_from(asked.count).unwrap_or(0));
         let grown = self.router().ask_controller(GrowTopic { name, partitions, rehearse }).await;
+        let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
         if grown.is_ok() && !rehearse {
             self.hear_of(asked.name.as_str(), partitions as usize).await;
+            let assignments = asked.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
+            if let Err(error) =
+                self.follow_assignments(&asked.name, (0..asked.count).rev().zip(assignments)).await
+            {
+                (code, message) = misplaced(error);
+            }
         }
-        let (code, message) = outcome(Api::CreatePartitions, &grown);
         result.with_error_code(code).with_error_message(message)
     }
 }
@@ -198,8 +224,15 @@ fn refused((code, message): Refusal) -> Told {
     (code, Some(StrBytes::from_static_str(message)))
 }
 
-/// The names that come more than once. Nothing is done for any of them, as in Kafka.
-fn repeated<'a>(names: impl Iterator<Item = &'a TopicName>) -> BTreeSet<TopicName> {
-    let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(*name)).cloned().collect()
+/// The partitions exist, so the code must be one that clients do not retry.
+fn misplaced(error: Error) -> Told {
+    (codes::INVALID_REPLICA_ASSIGNMENT, Some(text(error.message)))
+}
+
+fn deletion(name: Option<TopicName>, id: TopicId, (code, message): Told) -> DeletableTopicResult {
+    DeletableTopicResult::default()
+        .with_name(name)
+        .with_topic_id(id.0)
+        .with_error_code(code)
+        .with_error_message(message)
 }

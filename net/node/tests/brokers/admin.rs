@@ -1,10 +1,14 @@
 //! Topics made, and what each broker says of itself.
 
+mod group_settings;
+mod offsets;
+mod tools;
+mod topics;
+
 use crate::common::batch;
 use crate::common::kafka::{name, produce_of, text};
 use crate::three::{FAILOVER_MOST, on_three, topic};
 use flumen_io::Host;
-use flumen_kafka::messages::create_topics_request::CreatableReplicaAssignment;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
@@ -24,22 +28,6 @@ fn a_topic_has_as_many_replicas_as_it_is_asked_for_and_the_cluster_says_where() 
             }
         }
         assert_eq!(three.create(controller, topic("four", 1, 4, &[])).await.0, INVALID_REPLICATION_FACTOR);
-
-        let placed = |brokers: &[&[i32]]| {
-            let assignments = brokers.iter().zip(0..).map(|(brokers, number)| {
-                CreatableReplicaAssignment::default()
-                    .with_partition_index(number)
-                    .with_broker_ids(brokers.iter().map(|id| BrokerId(*id)).collect())
-            });
-            topic("placed", -1, -1, &[]).with_assignments(assignments.collect())
-        };
-        for refused in [&[&[1, 2][..]][..], &[&[1, 1, 2]], &[&[1, 2, 4]], &[&[1, 2, 3], &[1]], &[&[]]] {
-            let (code, sentence) = three.create(controller, placed(refused)).await;
-            assert_eq!(code, codes::INVALID_REPLICA_ASSIGNMENT, "{refused:?}");
-            assert!(sentence.contains("the cluster's to decide"), "{sentence}");
-        }
-        assert_eq!(three.create(controller, placed(&[&[3, 1, 2], &[2, 1, 3]])).await, (0, String::new()));
-        assert_eq!(three.client(controller).await.partitions("placed").await, 2);
     });
 }
 

@@ -126,7 +126,7 @@ fn a_throttled_move_is_listed_until_it_is_cancelled_or_let_go() {
 fn wrong_assignments_get_kafkas_codes_and_elections_happen_at_once() {
     each(1, |nodes| async move {
         nodes.stock("orders", -1, 1).await;
-        for wrong in [&[][..], &[1, 2], &[1, 1, 2], &[1, 2, 9], &[1, 2, -3], &[1, 2, 3, 3]] {
+        for wrong in [&[][..], &[1, 1], &[1, 1, 2], &[1, 2, 9], &[1, 2, -3], &[1, 2, 3, 3]] {
             assert_eq!(nodes.reassign(Some(wrong), true).await, 39, "{wrong:?}");
         }
         assert_eq!((nodes.reassign(None, true).await, nodes.reassign(Some(&[1]), false).await), (85, 38));

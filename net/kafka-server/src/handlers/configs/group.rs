@@ -1,25 +1,58 @@
-//! Settings of share groups. They may be set before the group has ever had a member: that makes it.
+//! Settings of consumer groups (`consumer.*`) and share groups (`share.*`). Both may be set before the group has had a member; a
+//! share setting creates the share group.
 
 use super::Shown;
 use crate::connection::Connection;
-use flumen_engine::groups::{SHARE_SETTINGS, ShareChange, ShareGroup, ShareSetting};
+use flumen_cores::ChangeMetadata;
+use flumen_engine::Feature;
+use flumen_engine::groups::{
+    AlterGroupSettings, CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSettings, ListGroupSettings,
+    SHARE_SETTINGS, ShareChange, check_named,
+};
+use flumen_engine::metadata::Command;
+use flumen_engine::positions::SubscriptionName;
 use flumen_io::Host;
-use flumen_model::Result;
-use flumen_model::node::topic::{Change, Source};
+use flumen_model::node::topic::{Change, SettingType, Source};
+use flumen_model::{Code, Result};
 
-/// All settings, as they are for a group.
-pub(super) fn settings(group: &ShareGroup) -> Vec<Shown> {
-    let shown = |setting: &ShareSetting| {
-        let (name, (preset, setting_type)) = (setting.key.to_owned(), setting.preset());
-        let own = group.setting(&name).map(|value| (name.clone(), Source::Topic, value.to_owned()));
-        let values = own.into_iter().chain([(name.clone(), Source::Default, preset)]).collect();
-        Shown { name, setting_type, values, about: setting.about, read_only: false }
-    };
-    SHARE_SETTINGS.iter().map(shown).collect()
+fn shown(key: &str, own: Option<String>, default: (String, SettingType), about: &'static str) -> Shown {
+    let own = own.map(|value| (key.to_owned(), Source::Topic, value));
+    let values = own.into_iter().chain([(key.to_owned(), Source::Default, default.0)]).collect();
+    Shown { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
 }
 
 impl<H: Host> Connection<H> {
-    /// Changes a group's settings, all or none.
+    /// All settings, as they are for a group.
+    pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<Shown>> {
+        let (consumer, share) =
+            (self.consumer_settings_of(name).await?, self.stored_share_group(name).await?);
+        let of_consumers = CONSUMER_SETTINGS.iter().map(|setting| {
+            let own = consumer.get(setting.key).map(|value| value.to_string());
+            shown(setting.key, own, (setting.default.to_string(), SettingType::Int), setting.about)
+        });
+        let of_share_group = SHARE_SETTINGS.iter().map(|setting| {
+            shown(setting.key, share.setting(setting.key).map(str::to_owned), setting.preset(), setting.about)
+        });
+        Ok(of_consumers.chain(of_share_group).collect())
+    }
+
+    /// The stored `consumer.*` settings of one group or of all.
+    pub(super) async fn consumer_settings(
+        &self,
+        group: Option<&str>,
+    ) -> Result<Vec<(String, ConsumerSettings)>> {
+        match self.router().ask_groups(ListGroupSettings { group: group.map(str::to_owned) }).await {
+            // A coordinator of an older release has none.
+            Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
+            listed => listed,
+        }
+    }
+
+    async fn consumer_settings_of(&self, group: &str) -> Result<ConsumerSettings> {
+        Ok(self.consumer_settings(Some(group)).await?.pop().map(|(_, settings)| settings).unwrap_or_default())
+    }
+
+    /// Changes a group's settings. A request that is invalid or changes nothing creates no group and enables no feature.
     pub(super) async fn alter_group(
         &self,
         name: &str,
@@ -27,14 +60,29 @@ impl<H: Host> Connection<H> {
         replace: bool,
         rehearse: bool,
     ) -> Result<()> {
-        let unset =
-            SHARE_SETTINGS.iter().filter(|_| replace).map(|setting| (setting.key.to_owned(), Change::Unset));
-        let change = ShareChange::Settings(unset.chain(changes).collect());
-        let before = self.stored_share_group(name).await?;
-        // What is refused, or changes nothing, makes no group and raises no format.
-        if before.clone().altered(&change)? == before || rehearse {
+        let keys = CONSUMER_SETTINGS.iter().map(|setting| setting.key);
+        let keys = keys.chain(SHARE_SETTINGS.iter().map(|setting| setting.key));
+        let unset = keys.filter(|_| replace).map(|key| (key.to_owned(), Change::Unset));
+        let (of_consumers, of_share_group): (Vec<_>, Vec<_>) =
+            unset.chain(changes).partition(|(key, _)| key.starts_with(CONSUMER_SETTINGS_PREFIX));
+        let updates = self.consumer_settings_of(name).await?.updates_for(&of_consumers)?;
+        if !updates.is_empty() {
+            check_named(name)?;
+            SubscriptionName::of_group(name)?;
+        }
+        let (before, change) = (self.stored_share_group(name).await?, ShareChange::Settings(of_share_group));
+        if before.clone().altered(&change)? != before && !rehearse {
+            self.alter_share_group(name, change).await?;
+        }
+        if updates.is_empty() || rehearse {
             return Ok(());
         }
-        self.alter_share_group(name, change).await
+        let (view, features) = (self.view(), Feature::GroupSettings as u64);
+        if view.is_cluster() && view.features() & features == 0 {
+            self.router()
+                .ask_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
+                .await?;
+        }
+        self.router().ask_groups(AlterGroupSettings { group: name.to_owned(), updates }).await
     }
 }

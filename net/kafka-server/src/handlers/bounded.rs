@@ -1,0 +1,50 @@
+//! Helpers that bound the memory and core time of a response. A request may name millions of things, or one large thing repeatedly.
+
+use crate::connection::Connection;
+use flumen_io::Host;
+use flumen_kafka::EncodedList;
+use flumen_kafka::client::Encodable;
+use flumen_model::node::limits::KAFKA_REPEATED_BYTES_MAX;
+use std::collections::BTreeSet;
+
+/// A handler lets other tasks run after this many elements.
+pub(super) const SLICE: usize = 128;
+
+impl<H: Host> Connection<H> {
+    /// Lets other tasks run once in [`SLICE`] elements.
+    pub(super) async fn pace(&self, elements: usize) {
+        if elements % SLICE == SLICE - 1 {
+            self.server.host().yield_now().await;
+        }
+    }
+
+    /// Appends an element to a response, and returns its encoded size.
+    pub(super) async fn push<T: Encodable + Default>(&self, list: &mut EncodedList<T>, element: T) -> usize {
+        let bytes = list.push(&element);
+        self.pace(list.count()).await;
+        bytes
+    }
+}
+
+/// The things that a response has described. A repetition is described again until all repetitions together reach
+/// [`KAFKA_REPEATED_BYTES_MAX`], and left out after that. Record only things that exist, so that the cluster's state bounds the set.
+pub(super) struct Repeats<K> {
+    described: BTreeSet<K>,
+    repeated_bytes: usize,
+}
+
+impl<K: Ord> Repeats<K> {
+    pub(super) fn new() -> Repeats<K> {
+        Repeats { described: BTreeSet::new(), repeated_bytes: 0 }
+    }
+
+    pub(super) fn allows(&self, key: &K) -> bool {
+        self.repeated_bytes < KAFKA_REPEATED_BYTES_MAX || !self.described.contains(key)
+    }
+
+    pub(super) fn record(&mut self, key: K, bytes: usize) {
+        if !self.described.insert(key) {
+            self.repeated_bytes += bytes;
+        }
+    }
+}

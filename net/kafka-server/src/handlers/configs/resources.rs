@@ -1,0 +1,57 @@
+//! ListConfigResources: the topics, brokers and groups whose settings DescribeConfigs shows.
+
+use super::{BROKER, GROUP, TOPIC};
+use crate::code_on;
+use crate::connection::Connection;
+use crate::handlers::text;
+use flumen_engine::groups::ListGroups;
+use flumen_io::Host;
+use flumen_kafka::messages::list_config_resources_response::ConfigResource;
+use flumen_kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use flumen_kafka::{Api, codes};
+use flumen_model::Result;
+use std::collections::BTreeSet;
+
+/// Kafka's other resource types. There are no resources of them here.
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
+
+impl<H: Host> Connection<H> {
+    pub(in crate::handlers) async fn list_config_resources(
+        &self,
+        request: ListConfigResourcesRequest,
+        version: i16,
+    ) -> ListConfigResourcesResponse {
+        let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
+        if !types.iter().all(|kind| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind)) {
+            return response.with_error_code(codes::UNSUPPORTED_VERSION);
+        }
+        // Version 0 lists only client metrics.
+        let is_wanted = |kind| version >= 1 && (types.is_empty() || types.contains(&kind));
+        let resource = |kind, name: &str| {
+            ConfigResource::default().with_resource_type(kind).with_resource_name(text(name))
+        };
+        let mut resources = Vec::new();
+        if is_wanted(GROUP) {
+            match self.configurable_groups().await {
+                Ok(groups) => resources.extend(groups.iter().map(|group| resource(GROUP, group))),
+                Err(error) => return response.with_error_code(code_on(Api::ListGroups, &error)),
+            }
+        }
+        if is_wanted(BROKER) {
+            resources
+                .extend(self.brokers().all().iter().map(|broker| resource(BROKER, &broker.id.to_string())));
+        }
+        if is_wanted(TOPIC) {
+            resources.extend(self.view().topics().map(|topic| resource(TOPIC, topic.name.as_str())));
+        }
+        response.with_config_resources(resources)
+    }
+
+    /// The groups that exist, and those that only have settings.
+    async fn configurable_groups(&self) -> Result<BTreeSet<String>> {
+        let existing =
+            self.router().ask_groups(ListGroups).await?.into_iter().map(|group| group.group.into());
+        Ok(existing.chain(self.consumer_settings(None).await?.into_iter().map(|(group, _)| group)).collect())
+    }
+}

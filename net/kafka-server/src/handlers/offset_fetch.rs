@@ -1,0 +1,177 @@
+//! OffsetFetch: the committed offsets of consumer groups.
+
+use super::bounded::Repeats;
+use super::{name_of, signed, text};
+use crate::connection::Connection;
+use crate::{Coded, code_on};
+use bytes::Bytes;
+use flumen_engine::groups::FetchOffsets;
+use flumen_engine::metadata::MetadataView;
+use flumen_engine::positions::Position;
+use flumen_io::Host;
+use flumen_kafka::client::Encodable;
+use flumen_kafka::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use flumen_kafka::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
+use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
+use flumen_model::{PartitionNumber, Result, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Topics with their partitions, as a client names them.
+type Named = Vec<(TopicName, Vec<i32>)>;
+type Partition = (TopicId, PartitionNumber);
+/// A group with one of its partitions, or with `None` for all of them.
+type Described = (GroupId, Option<Partition>);
+
+/// The coordinator's response for one group.
+struct GroupOffsets {
+    group: GroupId,
+    /// The partitions to list, in this order.
+    named: Named,
+    committed: BTreeMap<Partition, Position>,
+}
+
+/// Builds a partition of the response from its number, offset, leader epoch and metadata. The two layouts have different types.
+macro_rules! partition_entry {
+    ($type:ident, $code:expr) => {
+        |number, position: Option<&Position>| {
+            $type::default()
+                .with_partition_index(number)
+                .with_committed_offset(position.map_or(-1, |position| signed(position.offset.0)))
+                .with_committed_leader_epoch(position.map_or(-1, |position| position.leader_epoch))
+                .with_metadata(Some(
+                    position.map_or_else(StrBytes::new, |position| text(&*position.metadata)),
+                ))
+                .with_error_code($code)
+        }
+    };
+}
+
+impl<H: Host> Connection<H> {
+    pub(super) async fn fetch_offsets(
+        &self,
+        request: OffsetFetchRequest,
+        header: Header,
+    ) -> Result<Vec<Bytes>> {
+        if header.version < 8 {
+            return self.fetch_offsets_of_one(request, header).await;
+        }
+        let (view, mut repeats, mut groups) = (self.view(), Repeats::new(), EncodedList::new(header));
+        for group in request.groups {
+            self.server.host().yield_now().await;
+            let (id, is_of_all) = (group.group_id, group.topics.is_none());
+            if is_of_all && !repeats.allows(&(id.clone(), None)) {
+                continue;
+            }
+            let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
+            let mut offsets = GroupOffsets::new(id.clone(), named.collect());
+            let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
+            if let Err(code) = self.load_offsets(&view, &mut offsets, is_of_all).await {
+                groups.push(&entry.with_error_code(code));
+                continue;
+            }
+            if is_of_all && !offsets.committed.is_empty() {
+                // Its partitions count their own bytes.
+                repeats.record((id, None), 0);
+            }
+            let partition = partition_entry!(OffsetFetchResponsePartitions, codes::NONE);
+            let topic =
+                |name, parts| OffsetFetchResponseTopics::default().with_name(name).with_partitions(parts);
+            let topics = self.encode_offsets(header, (&view, offsets), &mut repeats, partition, topic).await;
+            groups.push_nested(topics, |topics| entry.clone().with_topics(topics));
+        }
+        groups.finish(|groups| OffsetFetchResponse::default().with_groups(groups))
+    }
+
+    /// Before version 8 a request names one group. Before version 2 an error is repeated in each partition.
+    async fn fetch_offsets_of_one(&self, request: OffsetFetchRequest, header: Header) -> Result<Vec<Bytes>> {
+        let (view, is_of_all) = (self.view(), request.topics.is_none());
+        let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
+        let mut offsets = GroupOffsets::new(request.group_id, named.collect());
+        let code = self.load_offsets(&view, &mut offsets, is_of_all).await.err().unwrap_or(codes::NONE);
+        if code != codes::NONE && header.version >= 2 {
+            let response = OffsetFetchResponse::default().with_error_code(code);
+            return Ok(vec![flumen_kafka::encode_reply(header, &response)?]);
+        }
+        let partition = partition_entry!(OffsetFetchResponsePartition, code);
+        let topic = |name, parts| OffsetFetchResponseTopic::default().with_name(name).with_partitions(parts);
+        let topics =
+            self.encode_offsets(header, (&view, offsets), &mut Repeats::new(), partition, topic).await;
+        topics.finish(|topics| OffsetFetchResponse::default().with_topics(topics))
+    }
+
+    /// Requests the named partitions from the coordinator, or all of them.
+    async fn load_offsets(
+        &self,
+        view: &MetadataView,
+        offsets: &mut GroupOffsets,
+        is_of_all: bool,
+    ) -> Coded<()> {
+        let mut wanted = BTreeSet::new();
+        for (name, numbers) in &offsets.named {
+            let Some(topic) = view.topic(name.as_str()) else { continue };
+            for (done, number) in numbers.iter().filter_map(|number| u32::try_from(*number).ok()).enumerate()
+            {
+                // The coordinator may know of a new partition before this node does.
+                let number = PartitionNumber(number);
+                if topic.partition(number).is_some() || wanted.len() < TOPIC_PARTITIONS_MAX as usize {
+                    wanted.insert((topic.id, number));
+                }
+                self.pace(done).await;
+            }
+        }
+        let of = (!is_of_all).then(|| Vec::from_iter(wanted));
+        let request = FetchOffsets { group: offsets.group.as_str().to_owned(), of };
+        let found =
+            self.router().ask_groups(request).await.map_err(|error| code_on(Api::OffsetFetch, &error))?;
+        offsets.committed = found.into_iter().map(|one| ((one.topic, one.partition), one.position)).collect();
+        if is_of_all {
+            let mut by_topic = BTreeMap::<TopicId, Vec<i32>>::new();
+            for (topic, number) in offsets.committed.keys() {
+                by_topic.entry(*topic).or_default().push(number.0 as i32);
+            }
+            let named = |(id, numbers)| Some((name_of(view.topic_by_id(id)?), numbers));
+            offsets.named = by_topic.into_iter().filter_map(named).collect();
+            offsets.named.sort_unstable();
+        }
+        Ok(())
+    }
+
+    async fn encode_offsets<P: Encodable + Default, T: Encodable + Default>(
+        &self,
+        header: Header,
+        (view, offsets): (&MetadataView, GroupOffsets),
+        repeats: &mut Repeats<Described>,
+        partition_entry: impl Fn(i32, Option<&Position>) -> P,
+        topic_entry: impl Fn(TopicName, Vec<P>) -> T,
+    ) -> EncodedList<T> {
+        let mut topics = EncodedList::new(header);
+        for (name, numbers) in offsets.named {
+            let (id, mut partitions) =
+                (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
+            for (done, number) in numbers.into_iter().enumerate() {
+                let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
+                let position = partition.and_then(|partition| offsets.committed.get(&partition));
+                let key = (offsets.group.clone(), partition);
+                if position.is_none() {
+                    partitions.push(&partition_entry(number, None));
+                } else if repeats.allows(&key) {
+                    repeats.record(key, partitions.push(&partition_entry(number, position)));
+                }
+                self.pace(done).await;
+            }
+            topics.push_nested(partitions, |partitions| topic_entry(name.clone(), partitions));
+            self.pace(topics.count()).await;
+        }
+        topics
+    }
+}
+
+impl GroupOffsets {
+    fn new(group: GroupId, named: Named) -> GroupOffsets {
+        GroupOffsets { group, named, committed: BTreeMap::new() }
+    }
+}
