@@ -23,7 +23,7 @@ impl Subscriber {
         Subscriber { driver: Driver::new(servers, engine) }
     }
 
-    /// Reads all partitions of a topic too.
+    /// Reads all partitions of a topic too; those that are added later are found within seconds and read from their start.
     pub fn add_topic(&mut self, topic: &str) {
         self.driver.engine().add_topic(topic);
     }

@@ -46,6 +46,7 @@ pub(crate) struct Call {
     pub(crate) route: Route,
     send: Send,
     on_loss: OnLoss,
+    began: Moment,
     deadline: Moment,
     not_before: Moment,
     backoff: Backoff,
@@ -99,6 +100,7 @@ impl Calls {
             route,
             send: Box::new(send),
             on_loss,
+            began: now,
             deadline: now.plus(settings.delivery_timeout),
             not_before: now,
             backoff: Backoff::new(settings),
@@ -151,7 +153,7 @@ impl Calls {
         let Some(call) = self.calls.get_mut(&id) else { return Verdict::Again { misrouted: false } };
         match refusal(body) {
             Some(error) if is_passing(&error) => {
-                let misrouted = error.kind() == Kind::NotLeader;
+                let misrouted = error.kind() == Kind::NotLeader || error.code == Code::NotReady;
                 call.again(error, now, chance);
                 Verdict::Again { misrouted }
             }
@@ -196,6 +198,17 @@ impl Calls {
             .values_mut()
             .filter(|call| !call.in_flight)
             .for_each(|call| call.last_error = Some(error.clone()));
+    }
+
+    /// The oldest call to the node that is asked that is being retried: when it began, and its last error.
+    pub(crate) fn oldest_retried(&self) -> Option<(Moment, &Error)> {
+        let mut calls = self.calls.values().filter(|call| matches!(call.route, Route::Shard(_)));
+        calls.find_map(|call| Some((call.began, call.last_error.as_ref()?)))
+    }
+
+    /// Whether a call would fail if its connection were closed now.
+    pub(crate) fn has_unrepeatable_in_flight(&self) -> bool {
+        self.calls.values().any(|call| call.in_flight && call.on_loss == OnLoss::Tell)
     }
 
     /// Gives up calls that are out of time.

@@ -4,7 +4,8 @@
 use crate::core::outgoing::Outgoing;
 use crate::core::receive::Receive;
 use bytes::{Bytes, BytesMut};
-use flumen_model::{Code, Error, GroupId, Result, ShardId};
+use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId};
+use flumen_wire::node::{self, FEATURE_SKIP, Skip};
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
     Push, Request, Role, VERSION_FOLLOWING, decode_push_end, decode_reply, encode_opening,
@@ -69,6 +70,8 @@ pub struct Connection {
     hello: Option<HelloReply>,
     /// New leaders that nobody has looked at.
     led: Vec<Leader>,
+    /// Skip frames that the session has not taken yet: handle and offset.
+    skips: Vec<(u32, Offset)>,
 }
 
 impl Connection {
@@ -83,6 +86,21 @@ impl Connection {
         Connection::greet(&HelloRequest::following(client_id, shard))
     }
 
+    /// A connection that also accepts Skip frames. They are no [`Event`], so the owner must call [`Connection::take_skips`].
+    pub(crate) fn open_with_skips(hello: HelloRequest) -> Result<Connection> {
+        Connection::greet(&HelloRequest { features: FEATURE_SKIP, ..hello })
+    }
+
+    /// Whether the node sends Skip frames.
+    pub(crate) fn reports_gaps(&self) -> bool {
+        self.hello.as_ref().is_some_and(|hello| hello.features & FEATURE_SKIP != 0)
+    }
+
+    /// The Skip frames that preceded the latest result of [`Connection::next_event`].
+    pub(crate) fn take_skips(&mut self) -> Vec<(u32, Offset)> {
+        std::mem::take(&mut self.skips)
+    }
+
     fn greet(hello: &HelloRequest) -> Result<Connection> {
         let mut outgoing = Outgoing::default();
         encode_opening(HELLO_CORRELATION, hello, outgoing.pack())?;
@@ -93,6 +111,7 @@ impl Connection {
             last_correlation: HELLO_CORRELATION,
             hello: None,
             led: Vec::new(),
+            skips: Vec::new(),
         })
     }
 
@@ -198,8 +217,11 @@ impl Connection {
     pub fn next_event(&mut self) -> Result<Option<Event>> {
         let (header, body) = loop {
             let Some((header, body)) = self.receive.next_frame()? else { return Ok(None) };
-            match FrameKind::of_number(header.kind()) {
-                Some((FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
+            match node::FrameKind::of_number(header.kind()) {
+                Some((node::FrameKind::Led, Role::Push)) => self.led.extend(Led::get(&body)?.leaders),
+                Some((node::FrameKind::Skip, Role::Push)) if self.reports_gaps() => {
+                    self.skips.push((header.correlation(), Skip::get(&body)?.offset));
+                }
                 _ => break (header, body),
             }
         };

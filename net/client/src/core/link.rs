@@ -71,6 +71,11 @@ impl Link {
         self.wanted = true;
     }
 
+    /// Why the link is down, while it is needed.
+    pub(crate) fn obstacle(&self) -> Option<&Error> {
+        self.last_error.as_ref().filter(|_| self.wanted)
+    }
+
     /// Whether a socket is to be opened now.
     pub(crate) fn is_due(&self, now: Moment) -> bool {
         self.wanted && self.live.is_none() && now >= self.not_before

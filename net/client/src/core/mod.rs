@@ -14,6 +14,7 @@ pub mod producer;
 mod receive;
 mod routes;
 pub mod session;
+mod stall;
 pub mod subscriber;
 pub mod worker;
 

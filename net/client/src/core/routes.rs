@@ -3,7 +3,7 @@
 
 use crate::core::link::{ASKED, Place};
 use crate::core::moment::Moment;
-use flumen_model::{GroupId, NodeId, PartitionNumber, ShardId, TopicId};
+use flumen_model::{Code, Error, GroupId, NodeId, PartitionNumber, ShardId, TopicId};
 use flumen_wire::{Leader, MetadataReply, NodeRoute, RoutesReply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,6 +120,10 @@ pub(crate) struct Routes {
     asked: Option<NodeId>,
     /// The leaders of the last answer.
     named: BTreeSet<NodeId>,
+    /// The partitions for which the node that is asked has named no leader.
+    leaderless: BTreeSet<GroupId>,
+    /// The first of them, as an error.
+    missing_leader: Option<Error>,
     /// Something may be wrong.
     stale: bool,
     /// Something is missing.
@@ -171,6 +175,25 @@ impl Routes {
     /// Whether a node led something by the last answer.
     pub(crate) fn is_named(&self, node: NodeId) -> bool {
         self.named.contains(&node)
+    }
+
+    /// Whether the node that is asked serves a wanted partition, according to its last response.
+    pub(crate) fn asked_node_leads(&self) -> bool {
+        self.is_named(self.asked.unwrap_or(ASKED))
+    }
+
+    /// A wanted partition for which the node that is asked knows no leader.
+    pub(crate) fn missing_leader(&self) -> Option<&Error> {
+        self.missing_leader.as_ref()
+    }
+
+    fn describe_missing_leader(&mut self) {
+        self.missing_leader = self.leaderless.first().and_then(|group| {
+            let (name, number) = self.topics.values().find_map(|topic| {
+                Some((&topic.name, topic.partitions.iter().position(|one| one == group)?))
+            })?;
+            Some(Error::new(Code::NotReady, format!("partition {name}/{number} has no leader")))
+        });
     }
 
     /// An answer showed that something is wrong here.
@@ -250,6 +273,9 @@ impl Routes {
             }
         }
         self.named = fresh.values().filter_map(|home| Some(home.place?.node)).collect();
+        self.leaderless =
+            fresh.iter().filter(|(_, home)| home.place.is_none()).map(|(group, _)| *group).collect();
+        self.describe_missing_leader();
         let known = std::mem::take(&mut self.homes);
         for group in self.topics.values().flat_map(|topic| &topic.partitions) {
             let before = known.get(group).copied().unwrap_or_default();
@@ -261,8 +287,11 @@ impl Routes {
 
     /// Takes over new leaders. False when nothing is new.
     pub(crate) fn lead(&mut self, leaders: &[Leader]) -> bool {
-        let mut is_new = false;
+        let (mut is_new, leaderless) = (false, self.leaderless.len());
         for leader in leaders {
+            if let Some(node) = leader.node.filter(|_| self.leaderless.remove(&leader.group)) {
+                self.named.insert(node);
+            }
             let Some(home) = self.homes.get_mut(&leader.group) else { continue };
             let now = home.or_newer(Home::of(leader));
             is_new |= now != *home;
@@ -270,6 +299,9 @@ impl Routes {
             // It may have come since it was asked where the nodes are.
             self.stale |=
                 leader.node.is_some_and(|node| !self.nodes.is_empty() && !self.nodes.contains_key(&node));
+        }
+        if self.leaderless.len() < leaderless {
+            self.describe_missing_leader();
         }
         is_new
     }

@@ -3,7 +3,7 @@
 //! opens sockets and moves bytes when it is told to. Never knows what a batch or a subscription is for.
 
 use crate::core::asked::Asked;
-use crate::core::calls::{CallId, Calls, OnLoss, Route, Verdict};
+use crate::core::calls::{CallId, Calls, OnLoss, Route, Verdict, is_passing};
 use crate::core::chance::Chance;
 use crate::core::connection::{Connection, Event};
 pub use crate::core::link::SocketId;
@@ -11,13 +11,15 @@ use crate::core::link::{ASKED, Link, Place};
 use crate::core::moment::{Moment, earlier};
 use crate::core::outgoing::Outgoing;
 use crate::core::routes::{Routes, Told};
+use crate::core::stall::{Obstacle, Stall};
 use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::Bytes;
 use flumen_model::limits::CLIENT_ID_BYTES_MAX;
-use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, Result, ShardId};
 use flumen_wire::{
-    FrameKind, HelloReply, MetadataRequest, ProduceReply, Push, Request, RoutesRequest, decode_reply,
+    FrameKind, HelloReply, HelloRequest, MetadataRequest, ProduceReply, Push, Request, RoutesRequest,
+    decode_reply,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -45,6 +47,8 @@ pub(crate) enum Notice {
     Reply { place: Place, correlation: u32, body: Bytes },
     /// Batches of a subscription.
     Push { handle: u32, push: Push },
+    /// A subscription continues at this offset: the records before it no longer exist.
+    Skip { handle: u32, offset: Offset },
     /// The end of a subscription.
     PushEnd { handle: u32, error: Error },
     /// The answer to a call.
@@ -70,6 +74,9 @@ pub struct Session {
     /// The refresh under way and the names that it asked for.
     refresh: Option<(CallId, Vec<String>)>,
     calls: Calls,
+    /// The error of the latest batch, if that batch is being retried.
+    batch_error: Option<Error>,
+    stall: Option<Stall>,
     notices: VecDeque<Notice>,
     node: Option<Uuid>,
     shards: u16,
@@ -96,6 +103,8 @@ impl Session {
             leaves_leaders: false,
             refresh: None,
             calls: Calls::default(),
+            batch_error: None,
+            stall: None,
             notices: VecDeque::new(),
             node: None,
             shards: 0,
@@ -146,10 +155,10 @@ impl Session {
     pub fn connected(&mut self, socket: SocketId, now: Moment) -> bool {
         let Some(place) = self.place_of(socket) else { return false };
         let (id, shard) = (&self.settings.client_id, Some(place.shard));
-        let opened = match self.leaves_leaders {
-            true => Connection::open(id, shard),
-            false => Connection::open_following(id, shard),
-        };
+        let opened = Connection::open_with_skips(match self.leaves_leaders {
+            true => HelloRequest::new(id, shard),
+            false => HelloRequest::following(id, shard),
+        });
         let live = self.live_mut(place);
         live.connection = Some(opened.expect("the client id was checked at the start"));
         live.heard = now;
@@ -246,8 +255,24 @@ impl Session {
         self.links.get(&place)?.last_error.as_ref()
     }
 
+    /// The missing leader that the session has been waiting for since several seconds.
+    pub(crate) fn missing_leader(&self) -> Option<&Error> {
+        self.stall.as_ref()?.missing_leader()
+    }
+
+    /// The best explanation for a timeout of a request to this place.
+    pub(crate) fn timeout_cause(&self, place: Place) -> Option<&Error> {
+        self.missing_leader().or(self.trouble_at(place)).or(self.stall.as_ref().and_then(Stall::cause))
+    }
+
+    /// Whether the node at a place sends Skip frames.
+    pub(crate) fn reports_gaps(&self, place: Place) -> bool {
+        self.links.get(&place).and_then(Link::connection).is_some_and(Connection::reports_gaps)
+    }
+
     /// Looks at the clock and sends what is due.
     pub(crate) fn run(&mut self, now: Moment) {
+        self.check_stall(now);
         self.check_links(now);
         for (call, error) in self.calls.expire(now) {
             self.answer(call, Err(error), now);
@@ -281,7 +306,46 @@ impl Session {
         let links =
             self.links.values().fold(None, |first, link| earlier(first, link.deadline(&self.settings)));
         let refresh = if self.refresh.is_some() { None } else { self.routes.due_at() };
-        earlier(earlier(links, self.calls.deadline(now)), refresh)
+        let stall = self.stall.as_ref().and_then(|stall| stall.deadline(now));
+        earlier(earlier(links, self.calls.deadline(now)), earlier(refresh, stall))
+    }
+
+    fn check_stall(&mut self, now: Moment) {
+        // After a lost connection, the engine has yet to say which links it still needs.
+        if self.has_news() {
+            return;
+        }
+        let retried = self.calls.oldest_retried();
+        let not_ready = retried.map(|(_, error)| error).filter(|error| error.code == Code::NotReady);
+        let mut asked_links = self.links.iter().take_while(|(place, _)| place.node == ASKED);
+        let obstacle = (self.routes.missing_leader().or(not_ready).map(Obstacle::NoLeader))
+            .or_else(|| asked_links.find_map(|(_, link)| link.obstacle()).map(Obstacle::Unreachable))
+            .or(retried.map(|(_, error)| error).or(self.batch_error.as_ref()).map(Obstacle::Refused));
+        let Some(obstacle) = obstacle else {
+            self.stall = None;
+            return;
+        };
+        // A node holds a request for seconds before it answers that there is no leader.
+        let since = retried.filter(|_| not_ready.is_some()).map_or(now, |(began, _)| began);
+        let stall = self.stall.get_or_insert_with(|| Stall::new(since));
+        stall.report(obstacle, now);
+        // Closing the connections must not disturb records or calls that get through.
+        if let Obstacle::NoLeader(error) = obstacle
+            && self.asked.has_others()
+            && self.links.get(&Place::asked(ShardId(0))).is_some_and(Link::is_up)
+            && !self.routes.asked_node_leads()
+            && !self.calls.has_unrepeatable_in_flight()
+            && stall.take_failover(now)
+        {
+            self.fail_over(&error.clone(), now);
+        }
+    }
+
+    /// Asks the next node from now on: the current one may be cut off from a majority that has leaders.
+    fn fail_over(&mut self, error: &Error, now: Moment) {
+        self.asked.go_on(error, now, self.settings.backoff_max);
+        self.drop_links(|place| place.node == ASKED, error, true, now);
+        self.routes.leave();
     }
 
     fn check_links(&mut self, now: Moment) {
@@ -372,7 +436,8 @@ impl Session {
         let live = self.live_mut(place);
         let connection = live.connection.as_mut().expect("only a connection receives");
         let event = connection.next_event();
-        let led = connection.take_led();
+        let (led, skips) = (connection.take_led(), connection.take_skips());
+        self.notices.extend(skips.into_iter().map(|(handle, offset)| Notice::Skip { handle, offset }));
         if self.routes.lead(&led) {
             // Before what was refused for it.
             self.notices.push_back(Notice::Routes);
@@ -390,7 +455,13 @@ impl Session {
             Event::Opened(hello) => return self.opened(place, &hello, now),
             Event::Reply { kind: FrameKind::Ping, .. } => return,
             Event::Reply { correlation, body, .. } => return self.reply(place, correlation, body, now),
-            Event::Appended { correlation, result } => Notice::Appended { place, correlation, result },
+            Event::Appended { correlation, result } => {
+                self.batch_error = result.as_ref().err().filter(|error| is_passing(error)).cloned();
+                if self.batch_error.as_ref().is_some_and(|error| error.code == Code::NotReady) {
+                    self.routes.distrust();
+                }
+                Notice::Appended { place, correlation, result }
+            }
             Event::Push { handle, push } => Notice::Push { handle, push },
             Event::PushEnd { handle, error } => Notice::PushEnd { handle, error },
         };

@@ -8,6 +8,7 @@ use crate::tokio_face::shared::{Face, Owner, Shared, closed};
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -57,7 +58,8 @@ impl Subscriber {
         Ok(Subscriber { owner: Owner(Shared::start(servers, engine)?) })
     }
 
-    /// Reads all partitions of a topic too. That there is no such topic is told by [`Subscriber::next`].
+    /// Reads all partitions of a topic too; those that are added later are found within seconds and read from their start.
+    /// That there is no such topic is told by [`Subscriber::next`].
     pub fn add_topic(&mut self, topic: &str) {
         self.owner.0.act(|engine, _, _| engine.add_topic(topic));
     }
@@ -112,6 +114,12 @@ impl Subscriber {
             true => answer.await.unwrap_or_else(|_| Err(closed())),
             false => Ok(()),
         }
+    }
+
+    /// The offsets that were deleted before they were read, since the last call. [`Subscriber::next`] passes a gap without
+    /// returning: a program that reads up to an offset must poll [`Subscriber::positions`] while no record comes.
+    pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
+        self.owner.0.lock().engine.take_gaps()
     }
 
     /// How many others were reading under the same name when this one began, once the node has said so. Each gets every record.

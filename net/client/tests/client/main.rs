@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod compatibility;
+mod discovery;
 mod faces;
 mod golden;
 mod node;

@@ -8,6 +8,7 @@ use flumen_client::model::{
     Code, Error, GroupId, NodeId, Offset, ProducerId, Result, ShardId, TopicId, UnixMillis,
 };
 use flumen_client::wire::*;
+use flumen_wire::node::{FEATURE_SKIP, encode_skip};
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
 
@@ -23,6 +24,10 @@ pub(crate) struct Group {
     pub(crate) next: Offset,
     /// Nothing is served from here on.
     pub(crate) damaged: Option<Offset>,
+    /// As in a queue, a subscription below the log start continues there.
+    pub(crate) is_queue: bool,
+    /// The metadata lists it, but its leader does not know it yet.
+    pub(crate) is_unknown: bool,
     producers: BTreeMap<ProducerId, Kept>,
 }
 
@@ -35,6 +40,7 @@ pub(crate) struct Node {
     pub(crate) shards: u16,
     /// The newest version that it speaks.
     pub(crate) version_max: u16,
+    pub(crate) features: u64,
     pub(crate) topics: BTreeMap<String, (TopicId, Vec<GroupId>)>,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) positions: BTreeMap<String, BTreeMap<GroupId, Position>>,
@@ -60,6 +66,7 @@ impl Node {
             id: Uuid::from_u128(1),
             shards,
             version_max: VERSION_MAX,
+            features: 0,
             topics: BTreeMap::new(),
             groups: BTreeMap::new(),
             positions: BTreeMap::new(),
@@ -79,18 +86,22 @@ impl Node {
         if self.topics.contains_key(name) {
             return Err(Error::new(Code::TopicExists, "it is there"));
         }
-        let groups: Vec<GroupId> = (0..partitions)
-            .map(|_| {
-                self.last_group += 1;
-                let shard = (self.last_group % u64::from(self.shards)) as u16;
-                let group = Group { shard, ..Group::default() };
-                self.groups.insert(GroupId(self.last_group), group);
-                GroupId(self.last_group)
-            })
-            .collect();
+        let groups: Vec<GroupId> = (0..partitions).map(|_| self.new_group()).collect();
         let id = TopicId::from_random(u128::from(self.last_group));
         self.topics.insert(name.to_string(), (id, groups));
         Ok(id)
+    }
+
+    pub(crate) fn add_partition(&mut self, topic: &str) {
+        let group = self.new_group();
+        self.topics.get_mut(topic).unwrap().1.push(group);
+    }
+
+    fn new_group(&mut self) -> GroupId {
+        self.last_group += 1;
+        let shard = (self.last_group % u64::from(self.shards)) as u16;
+        self.groups.insert(GroupId(self.last_group), Group { shard, ..Group::default() });
+        GroupId(self.last_group)
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Result<()> {
@@ -152,7 +163,7 @@ impl Node {
             return Ok(false);
         };
         drop(peer.received.split_to(bytes));
-        let (version, features) = hello.negotiate()?;
+        let (version, features) = (hello.negotiate()?.0, hello.features & self.features);
         let shard = hello.shard_wanted.filter(|shard| shard.0 < self.shards).unwrap_or(ShardId(0));
         peer.shard = Some(shard.0);
         let reply = HelloReply {
@@ -231,7 +242,7 @@ impl Node {
             }
             AnyRequest::Subscribe(request) => {
                 let group = self.owned(request.group, peer)?;
-                if request.offset < group.log_start || request.offset > group.next {
+                if (request.offset < group.log_start && !group.is_queue) || request.offset > group.next {
                     return Err(Error::new(Code::OffsetOutOfRange, "it is not there"));
                 }
                 let (high_watermark, log_start) = (group.next, group.log_start);
@@ -306,7 +317,8 @@ impl Node {
     }
 
     fn owned(&self, group: GroupId, peer: &Peer) -> Result<&Group> {
-        let found = self.groups.get(&group).ok_or_else(|| Error::new(Code::UnknownTopic, "no such group"))?;
+        let found = self.groups.get(&group).filter(|group| !group.is_unknown);
+        let found = found.ok_or_else(|| Error::new(Code::UnknownTopic, "no such group"))?;
         match Some(found.shard) == peer.shard {
             true => Ok(found),
             false => Err(Error::new(Code::WrongShard, "another shard has it")),
@@ -394,6 +406,12 @@ impl Node {
                 ended.push(*handle);
                 continue;
             };
+            if *next < group.log_start && group.is_queue {
+                *next = group.log_start;
+                if self.features & FEATURE_SKIP != 0 && *next == group.next {
+                    encode_skip(*handle, *next, out);
+                }
+            }
             if *next < group.log_start {
                 encode_push_end(*handle, &Error::new(Code::OffsetOutOfRange, "it was trimmed"), out);
                 ended.push(*handle);

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-fn world(settings: SubscriberSettings, node: Node, seed: u64) -> World<SubscriberEngine> {
+pub(crate) fn world(settings: SubscriberSettings, node: Node, seed: u64) -> World<SubscriberEngine> {
     let engine = SubscriberEngine::new(Settings { seed, ..Settings::default() }, settings).unwrap();
     let mut world = World::new(engine, node, seed);
     world.engine.add_topic("t");
@@ -20,7 +20,7 @@ fn world(settings: SubscriberSettings, node: Node, seed: u64) -> World<Subscribe
 }
 
 /// Values `from..to`, in batches of `step` records.
-fn fill(node: &mut Node, partition: usize, from: u64, to: u64, step: u64) {
+pub(crate) fn fill(node: &mut Node, partition: usize, from: u64, to: u64, step: u64) {
     let mut next = from;
     while next < to {
         let end = (next + step).min(to);
@@ -30,7 +30,7 @@ fn fill(node: &mut Node, partition: usize, from: u64, to: u64, step: u64) {
     }
 }
 
-fn node(partitions: u32, records: u64) -> Node {
+pub(crate) fn node(partitions: u32, records: u64) -> Node {
     let mut node = Node::new(2).with_topic("t", partitions);
     (0..partitions as usize).for_each(|partition| fill(&mut node, partition, 0, records, 7));
     node
@@ -40,7 +40,7 @@ fn value(record: &Record) -> u64 {
     std::str::from_utf8(record.value.as_ref().unwrap()).unwrap().parse().unwrap()
 }
 
-fn read(world: &mut World<SubscriberEngine>) -> Result<Record, Error> {
+pub(crate) fn read(world: &mut World<SubscriberEngine>) -> Result<Record, Error> {
     let mut found = None;
     world.until(|world| {
         let now = world.now;
@@ -53,12 +53,12 @@ fn read(world: &mut World<SubscriberEngine>) -> Result<Record, Error> {
     }
 }
 
-fn read_values(world: &mut World<SubscriberEngine>, count: usize) -> Vec<u64> {
+pub(crate) fn read_values(world: &mut World<SubscriberEngine>, count: usize) -> Vec<u64> {
     (0..count).map(|_| value(&read(world).unwrap())).collect()
 }
 
 /// Nothing more comes for a while.
-fn assert_silent(world: &mut World<SubscriberEngine>) {
+pub(crate) fn assert_silent(world: &mut World<SubscriberEngine>) {
     for _ in 0..50 {
         world.round();
         let now = world.now;

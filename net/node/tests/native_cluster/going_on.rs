@@ -142,3 +142,30 @@ fn producers_and_subscribers_go_on_when_the_node_dies_that_they_talk_to() {
         });
     }
 }
+
+#[test]
+fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_ten_seconds() {
+    for seed in 0..2 {
+        on_three(seed, |nodes| async move {
+            let host = nodes.host.clone();
+            nodes.connect(0, 0).await.create("t", 1).await;
+            let leader = nodes.leader().await;
+            let address = nodes.native(leader).to_string();
+            let (running, reader) = (Writer::start(&host, &address, 1), Reader::start(&host, &address));
+            running.send(10);
+            running.settle(&host).await;
+            reader.has_all(&host, &running).await;
+            nodes.cut_off(leader, Duration::from_secs(60));
+            let began = host.now();
+            running.send(10);
+            running.settle(&host).await;
+            reader.has_all(&host, &running).await;
+            assert!(host.now().since(began) < Duration::from_secs(10));
+
+            // This producer still needs its id, from a controller that its only node cannot reach.
+            let new = Writer::start(&host, &address, 1);
+            new.send(1);
+            new.settle(&host).await;
+        });
+    }
+}

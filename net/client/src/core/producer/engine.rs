@@ -214,8 +214,11 @@ impl ProducerEngine {
                 self.identified(result, now)
             }
             // A producer asks and subscribes to nothing else.
-            Notice::Answered { .. } | Notice::Reply { .. } | Notice::Push { .. } | Notice::PushEnd { .. } => {
-            }
+            Notice::Answered { .. }
+            | Notice::Reply { .. }
+            | Notice::Push { .. }
+            | Notice::Skip { .. }
+            | Notice::PushEnd { .. } => {}
         }
     }
 
@@ -332,7 +335,7 @@ impl ProducerEngine {
         let timeout = self.session.settings().delivery_timeout;
         while let Some(first) = self.waiting.pop_front() {
             if first.since.plus(timeout) <= now {
-                let why = self.session.trouble(ShardId(0));
+                let why = self.session.timeout_cause(Place::asked(ShardId(0)));
                 let error = expired("the record found no room or no route in time; it is not appended", why);
                 self.refuse(first.tag, error);
                 continue;
@@ -383,7 +386,7 @@ impl ProducerEngine {
     fn expire(&mut self, group: GroupId, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
         let place = self.session.routes().place(group).unwrap_or(Place::asked(ShardId(0)));
-        let why = self.session.trouble_at(place);
+        let why = self.session.timeout_cause(place);
         let homed = self.lines.get_mut(&group).expect("a scheduled line is there");
         let mut late = Vec::new();
         homed.line.expire(now, timeout, why, &mut late);

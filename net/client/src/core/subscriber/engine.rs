@@ -2,6 +2,7 @@
 //! read, and goes on without a gap or a repeat after every loss. Records of a partition come in order.
 
 mod committing;
+mod discovery;
 mod member;
 mod placing;
 
@@ -18,6 +19,7 @@ use crate::record::Record;
 use crate::settings::Settings;
 use bytes::Bytes;
 use committing::Commits;
+use discovery::WholeTopic;
 use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result, ShardId};
 use flumen_wire::*;
 use std::collections::{BTreeMap, VecDeque};
@@ -42,7 +44,9 @@ pub struct SubscriberEngine {
     session: Session,
     settings: SubscriberSettings,
     /// Topics all of whose partitions are wanted and whose number is not known yet.
-    whole_topics: Vec<Arc<str>>,
+    pending_topics: Vec<Arc<str>>,
+    whole_topics: BTreeMap<Arc<str>, WholeTopic>,
+    refresh_at: Option<Moment>,
     parts: Vec<Part>,
     agenda: Agenda<PartId>,
     handles: BTreeMap<u32, PartId>,
@@ -50,11 +54,15 @@ pub struct SubscriberEngine {
     /// Subscribe requests without an answer.
     asked: BTreeMap<(Place, u32), u32>,
     offset_calls: BTreeMap<CallId, PartId>,
+    /// Requests for a log start, with the handle of the subscription that they are for.
+    log_start_calls: BTreeMap<CallId, u32>,
+    /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the last.
+    gaps: BTreeMap<PartId, Range<Offset>>,
     /// What the node keeps under the subscription's name.
     kept: Option<BTreeMap<GroupId, Offset>>,
     kept_call: Option<CallId>,
     commits: Commits,
-    /// Parts with queued batches, in turn.
+    /// Parts with queued batches or a gap to pass, in turn.
     ready: VecDeque<PartId>,
     /// The records of the batch that is being read, whose they are, and the offset behind it.
     records: VecDeque<Record>,
@@ -73,13 +81,17 @@ impl SubscriberEngine {
         Ok(SubscriberEngine {
             session: Session::new(settings)?,
             settings: subscriber,
-            whole_topics: Vec::new(),
+            pending_topics: Vec::new(),
+            whole_topics: BTreeMap::new(),
+            refresh_at: None,
             parts: Vec::new(),
             agenda: Agenda::default(),
             handles: BTreeMap::new(),
             last_handle: 0,
             asked: BTreeMap::new(),
             offset_calls: BTreeMap::new(),
+            log_start_calls: BTreeMap::new(),
+            gaps: BTreeMap::new(),
             kept: None,
             kept_call: None,
             commits: Commits::default(),
@@ -93,11 +105,11 @@ impl SubscriberEngine {
         })
     }
 
-    /// Reads all partitions of a topic too. Step afterwards.
+    /// Reads all partitions of a topic too; those that are added later are read from their start. Step afterwards.
     pub fn add_topic(&mut self, topic: &str) {
         match &mut self.member {
             Some(member) => member.topics.push(topic.into()),
-            None => self.whole_topics.push(topic.into()),
+            None => self.pending_topics.push(topic.into()),
         }
     }
 
@@ -138,8 +150,17 @@ impl SubscriberEngine {
 
     /// The offsets that went away before they were read, since this was last asked.
     pub fn take_gaps(&mut self) -> Vec<(Arc<str>, PartitionNumber, Range<Offset>)> {
-        let gap = |part: &mut Part| part.gone.take().map(|gone| (part.topic.clone(), part.number, gone));
-        self.parts.iter_mut().filter_map(gap).collect()
+        let gap = |(id, gap): (PartId, _)| (self.parts[id].topic.clone(), self.parts[id].number, gap);
+        std::mem::take(&mut self.gaps).into_iter().map(gap).collect()
+    }
+
+    /// Records a gap if a partition that was at `from` continues at a higher offset.
+    fn note_gap(&mut self, id: PartId, from: Option<Offset>, to: Offset) {
+        if let Some(from) = from.filter(|from| *from < to) {
+            let part = &self.parts[id];
+            tracing::warn!(topic = &*part.topic, partition = %part.number, %from, %to, "records went away unread");
+            self.gaps.entry(id).or_insert(from..to).end = to;
+        }
     }
 
     /// Whether [`SubscriberEngine::next_read`] has something to look at.
@@ -158,7 +179,7 @@ impl SubscriberEngine {
                 let (id, behind) = self.reading.expect("records are some part's");
                 let position = if self.records.is_empty() { behind } else { record.offset.plus(1) };
                 let wanted = self.parts[id].position.replace(position);
-                self.parts[id].pass(wanted, record.offset);
+                self.note_gap(id, wanted, record.offset);
                 self.member.iter_mut().for_each(|member| member.has_lent = true);
                 return Some(Read::Record(record));
             }
@@ -172,6 +193,12 @@ impl SubscriberEngine {
 
     /// Why some partition cannot be read just now, if its node does not answer. It is tried again without end.
     pub fn trouble(&mut self) -> Option<Error> {
+        // While a leader is missing the session tries other nodes, and their errors are not the cause.
+        let error = self.connection_error()?;
+        Some(self.session.missing_leader().cloned().unwrap_or(error))
+    }
+
+    fn connection_error(&mut self) -> Option<Error> {
         let cut_off = |part: &&Part| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
         for part in self.parts.iter().filter(cut_off) {
             let leader = part.home.and_then(|(_, group)| self.session.routes().place(group));
@@ -182,7 +209,7 @@ impl SubscriberEngine {
                 }
             }
         }
-        let is_asking = !self.whole_topics.is_empty() || self.member.is_some();
+        let is_asking = !self.pending_topics.is_empty() || self.member.is_some();
         self.session.trouble(ShardId(0)).filter(|_| is_asking).cloned()
     }
 
@@ -220,7 +247,12 @@ impl SubscriberEngine {
     /// Opens a part's next batch and lets the node push as much again.
     fn open_next(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
-        let Some(run) = part.queue.front_mut() else { return };
+        let Some(run) = part.queue.front_mut() else {
+            // Everything received has been read, so only a skipped range can be left.
+            let (from, to) = (part.position, part.wanted);
+            part.position = from.map(|from| from.max(to));
+            return self.note_gap(id, from, to);
+        };
         let from = part.position.expect("what is queued has a place");
         let opened = open::open_first(run, from, (&part.topic, part.number), &mut self.records);
         let opened = match opened {
@@ -240,7 +272,7 @@ impl SubscriberEngine {
             part.position = Some(opened.next.max(from));
         }
         let credit = part.spend(opened.bytes, self.settings.credit_bytes);
-        if !part.queue.is_empty() {
+        if !part.queue.is_empty() || opened.next < part.wanted {
             self.ready.push_back(id);
         }
         if let (Some(credit_bytes), Phase::Live { place, handle }) = (credit, part.phase)
@@ -305,7 +337,10 @@ impl SubscriberEngine {
                 self.commits.end_all(&error);
                 self.errors.push_back(error);
             }
-            Notice::Routes => self.check_homes(now),
+            Notice::Routes => {
+                self.add_new_partitions(now);
+                self.check_homes(now);
+            }
             Notice::Reply { place, correlation, body }
                 if place == Place::asked(ShardId(0)) && self.announced == Some(correlation) =>
             {
@@ -313,6 +348,7 @@ impl SubscriberEngine {
             }
             Notice::Reply { place, correlation, body } => self.subscribed(place, correlation, &body, now),
             Notice::Push { handle, push } => self.pushed(handle, push, now),
+            Notice::Skip { handle, offset } => self.skip(handle, offset),
             Notice::PushEnd { handle, error } => {
                 if let Some(id) = self.handles.remove(&handle) {
                     self.refused(id, error, now);
@@ -372,7 +408,10 @@ impl SubscriberEngine {
         let Some(handle) = self.asked.remove(&(place, correlation)) else { return };
         let Some(&id) = self.handles.get(&handle) else { return };
         match decode_reply::<SubscribeRequest>(body) {
-            Ok(_) => self.parts[id].backoff.reset(),
+            Ok(reply) => {
+                self.parts[id].backoff.reset();
+                self.parts[id].high_watermark = reply.high_watermark;
+            }
             Err(error) => {
                 self.handles.remove(&handle);
                 self.refused(id, error, now);
@@ -433,11 +472,24 @@ impl SubscriberEngine {
         };
         let part = &mut self.parts[id];
         part.wanted = part.wanted.max(behind);
+        part.high_watermark = push.high_watermark;
         part.queued_bytes += push.batches.len();
         if part.queue.is_empty() {
             self.ready.push_back(id);
         }
         part.queue.push_back(push.batches);
+    }
+
+    /// The records below `offset` that have not been received no longer exist. The position follows after the queued ones.
+    fn skip(&mut self, handle: u32, offset: Offset) {
+        let Some(&id) = self.handles.get(&handle) else { return };
+        let part = &mut self.parts[id];
+        if offset > part.wanted {
+            part.wanted = offset;
+            if part.queue.is_empty() {
+                self.ready.push_back(id);
+            }
+        }
     }
 
     fn answered(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
@@ -448,6 +500,7 @@ impl SubscriberEngine {
         if let Some(id) = self.offset_calls.remove(&call) {
             return self.take_offset(id, call, result, now);
         }
+        self.take_log_start(call, &result);
         self.take_beat(call, &result, now);
         self.take_committed(call, result, now);
     }
@@ -464,6 +517,7 @@ impl Engine for SubscriberEngine {
         }
         self.run_member(now);
         self.expand_topics(now);
+        self.refresh_if_due(now);
         while let Some(id) = self.agenda.take_due(now) {
             self.run_part(id, now);
         }
@@ -472,7 +526,7 @@ impl Engine for SubscriberEngine {
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        let own = earlier(self.agenda.first(), self.commits.deadline());
+        let own = earlier(earlier(self.agenda.first(), self.refresh_at), self.commits.deadline());
         let own = earlier(own, self.member.as_ref().and_then(member::Member::deadline));
         earlier(own, self.session.deadline(now))
     }

@@ -9,7 +9,6 @@ use crate::core::subscriber::settings::Target;
 use bytes::Bytes;
 use flumen_model::{GroupId, Offset, PartitionNumber, TopicId};
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// How far a part is.
@@ -41,14 +40,14 @@ pub(crate) struct Part {
     seeking: bool,
     /// The next offset that is not received; everything below is queued or read.
     pub(crate) wanted: Offset,
+    /// The latest high watermark that the node has sent.
+    pub(crate) high_watermark: Offset,
     /// The next offset to read, once it is known where that is.
     pub(crate) position: Option<Offset>,
     /// The position that the node keeps.
     pub(crate) committed: Option<Offset>,
     /// Where it was when the node said that this is gone, until its new place is known.
     pub(crate) overtaken: Option<Offset>,
-    /// Offsets that went away unread, until somebody asks: from the first gap to the end of the last.
-    pub(crate) gone: Option<Range<Offset>>,
     /// Of the last batch read.
     pub(crate) leader_epoch: u32,
     pub(crate) not_before: Moment,
@@ -70,10 +69,10 @@ impl Part {
             target: Target::Kept,
             seeking: false,
             wanted: Offset(0),
+            high_watermark: Offset(0),
             position: None,
             committed: None,
             overtaken: None,
-            gone: None,
             leader_epoch: 0,
             not_before: Moment::default(),
             backoff,
@@ -85,20 +84,10 @@ impl Part {
 
     /// It is known where to begin.
     pub(crate) fn begin_at(&mut self, offset: Offset) {
-        let from = self.overtaken.take();
-        self.pass(from, offset);
         self.wanted = offset;
         self.position = Some(offset);
         self.phase = Phase::Ready;
         self.seeking = false;
-    }
-
-    /// It goes on at `to`, and had wanted `from`.
-    pub(crate) fn pass(&mut self, from: Option<Offset>, to: Offset) {
-        if let Some(from) = from.filter(|from| *from < to) {
-            tracing::warn!(topic = &*self.topic, partition = %self.number, %from, %to, "records went away unread");
-            self.gone = Some(self.gone.take().map_or(from, |gone| gone.start)..to);
-        }
     }
 
     /// Forgets what is queued and begins somewhere else.

@@ -35,7 +35,8 @@ pub enum OutOfRange {
 pub struct SubscriberSettings {
     /// The name under which the node keeps positions; none keeps none. A partition with a kept position begins there.
     pub name: Option<String>,
-    /// Where a partition without a kept position begins.
+    /// Where a partition without a kept position begins. Of a topic that is read as a whole, a partition begins at its start
+    /// instead if it was added while the subscriber ran, or if another partition has a kept position.
     pub start: Start,
     /// What to do when the wanted offset is not there.
     pub out_of_range: OutOfRange,

@@ -1,6 +1,7 @@
 //! How a part comes to its subscription: its group, its first offset, its owner. Each step asks the node at most once
 //! and goes on when the answer is there.
 
+use super::discovery::WholeTopic;
 use super::{PartId, SubscriberEngine};
 use crate::core::calls::{CallId, OnLoss, Route, is_passing};
 use crate::core::moment::Moment;
@@ -14,11 +15,14 @@ use std::collections::BTreeMap;
 
 impl SubscriberEngine {
     pub(super) fn expand_topics(&mut self, now: Moment) {
-        for name in std::mem::take(&mut self.whole_topics) {
+        for name in std::mem::take(&mut self.pending_topics) {
             let count = match self.session.routes().topic(&name) {
-                Lookup::Known(topic) => topic.partitions.len(),
+                Lookup::Known(topic) => {
+                    self.whole_topics.insert(name.clone(), WholeTopic::new(topic));
+                    topic.partitions.len()
+                }
                 Lookup::Asked => {
-                    self.whole_topics.push(name);
+                    self.pending_topics.push(name);
                     continue;
                 }
                 Lookup::Absent => {
@@ -57,6 +61,9 @@ impl SubscriberEngine {
             Lookup::Absent => no_topic(&part.topic),
             Lookup::Known(topic) => match topic.group(part.number) {
                 Some(group) => {
+                    if self.member.is_some() {
+                        self.whole_topics.entry(topic.name.clone()).or_insert_with(|| WholeTopic::new(topic));
+                    }
                     part.home = Some((topic.id, group));
                     part.phase = Phase::Unplaced;
                     return;
@@ -68,34 +75,26 @@ impl SubscriberEngine {
     }
 
     fn find_place(&mut self, id: PartId, now: Moment) {
-        let part = &mut self.parts[id];
-        let (_, group) = part.home.expect("a routed part has a home");
-        if part.target == Target::Kept {
-            let siblings =
-                self.session.routes().known(&part.topic).map_or(&[][..], |topic| &topic.partitions);
-            part.target = match (&self.settings.name, &self.kept) {
-                (None, _) => self.settings.start.into(),
-                (Some(_), Some(kept)) => match kept.get(&group) {
-                    Some(offset) => {
-                        part.committed = Some(*offset);
-                        Target::Offset(*offset)
-                    }
-                    // The topic has grown since the group began: all of this partition is news to it.
-                    None if self.member.is_some() && siblings.iter().any(|one| kept.contains_key(one)) => {
-                        Target::Of(OffsetOf::Earliest)
-                    }
-                    None => self.settings.start.into(),
-                },
-                (Some(name), None) => {
-                    if self.kept_call.is_none() {
-                        let request = FetchPositionsRequest { subscription: name.clone() };
-                        let route = Route::Shard(ShardId(0));
-                        self.kept_call = Some(self.session.call(request, route, OnLoss::Again, now));
-                    }
-                    return;
+        let (_, group) = self.parts[id].home.expect("a routed part has a home");
+        if self.parts[id].target == Target::Kept {
+            if let (Some(name), None) = (&self.settings.name, &self.kept) {
+                if self.kept_call.is_none() {
+                    let request = FetchPositionsRequest { subscription: name.clone() };
+                    let route = Route::Shard(ShardId(0));
+                    self.kept_call = Some(self.session.call(request, route, OnLoss::Again, now));
                 }
+                return;
+            }
+            self.parts[id].target = match self.kept.as_ref().and_then(|kept| kept.get(&group)).copied() {
+                Some(offset) => {
+                    self.parts[id].committed = Some(offset);
+                    Target::Offset(offset)
+                }
+                None if self.is_added_partition(id) => Target::Of(OffsetOf::Earliest),
+                None => self.settings.start.into(),
             };
         }
+        let part = &mut self.parts[id];
         match part.target {
             Target::Offset(offset) => self.begin_at(id, offset),
             Target::Of(of) => {
@@ -110,6 +109,8 @@ impl SubscriberEngine {
 
     /// It is known where the part begins.
     fn begin_at(&mut self, id: PartId, offset: Offset) {
+        let overtaken = self.parts[id].overtaken.take();
+        self.note_gap(id, overtaken, offset);
         self.parts[id].begin_at(offset);
         self.commits.placed(id, offset);
     }
@@ -160,6 +161,11 @@ impl SubscriberEngine {
             // No record is that late: what comes next is.
             Ok(None) => part.target = Target::Of(OffsetOf::Latest),
             Err(error) if is_passing(&error) => return self.try_later(id, now),
+            // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
+            Err(error) if error.code == Code::UnknownTopic => {
+                self.session.routes().distrust();
+                return self.try_later(id, now);
+            }
             Err(error) => return self.end(id, error, now),
         }
         self.agenda.schedule(id, now);

@@ -1,0 +1,89 @@
+//! Stall detection. The client retries silently; when one obstacle lasts, it logs the cause once, and asks another node in case
+//! the current one is cut off from its cluster.
+
+use crate::core::moment::{Moment, earlier};
+use flumen_model::{Code, Error};
+use std::time::Duration;
+
+/// Longer than a leader election.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// After so many failovers in one stall, the cause is probably not the node that is asked.
+const FAST_FAILOVERS: u32 = 3;
+const SLOW_FAILOVER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What keeps a session from making progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Obstacle<'a> {
+    /// A partition, the metadata or the consumer groups have no leader, according to the node that is asked.
+    NoLeader(&'a Error),
+    /// The connection to the node that is asked is down.
+    Unreachable(&'a Error),
+    /// A node refuses with another retriable error.
+    Refused(&'a Error),
+}
+
+/// The time during which a session has had an obstacle without interruption.
+#[derive(Debug)]
+pub(crate) struct Stall {
+    report_at: Moment,
+    failover_at: Moment,
+    failovers: u32,
+    /// The cause that was logged.
+    cause: Option<Error>,
+}
+
+impl Stall {
+    pub(crate) fn new(since: Moment) -> Stall {
+        let due = since.plus(STALL_TIMEOUT);
+        Stall { report_at: due, failover_at: due, failovers: 0, cause: None }
+    }
+
+    /// Logs the obstacle once it has lasted. A missing leader replaces an earlier cause, since it says more.
+    pub(crate) fn report(&mut self, obstacle: Obstacle<'_>, now: Moment) {
+        let is_new = match obstacle {
+            Obstacle::NoLeader(_) => self.missing_leader().is_none(),
+            Obstacle::Unreachable(_) | Obstacle::Refused(_) => self.cause.is_none(),
+        };
+        if now < self.report_at || !is_new {
+            return;
+        }
+        let cause = match obstacle {
+            Obstacle::NoLeader(error) => Error::new(
+                Code::NotReady,
+                format!(
+                    "{error}; a majority of the nodes may be offline or unreachable: see `flumen cluster status`"
+                ),
+            ),
+            Obstacle::Unreachable(error) | Obstacle::Refused(error) => error.clone(),
+        };
+        let is_unreachable = matches!(obstacle, Obstacle::Unreachable(_));
+        tracing::warn!(target: "flumen_client::stall", %cause, is_unreachable, "no progress, retrying");
+        self.cause = Some(cause);
+    }
+
+    /// The cause, once the stall has lasted.
+    pub(crate) fn cause(&self) -> Option<&Error> {
+        self.cause.as_ref()
+    }
+
+    /// The cause, if it is a missing leader.
+    pub(crate) fn missing_leader(&self) -> Option<&Error> {
+        self.cause().filter(|cause| cause.code == Code::NotReady)
+    }
+
+    /// Whether another node should be asked now. If so, the next failover is scheduled.
+    pub(crate) fn take_failover(&mut self, now: Moment) -> bool {
+        if now < self.failover_at {
+            return false;
+        }
+        self.failovers = self.failovers.saturating_add(1);
+        let interval = if self.failovers < FAST_FAILOVERS { STALL_TIMEOUT } else { SLOW_FAILOVER_INTERVAL };
+        self.failover_at = now.plus(interval);
+        true
+    }
+
+    pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
+        let future = |at: Moment| (at > now).then_some(at);
+        earlier(future(self.report_at), future(self.failover_at))
+    }
+}

@@ -1,0 +1,105 @@
+//! Periodic checks of a subscriber: partitions that were added to its topics, and gaps that an older node does not report.
+
+use super::{PartId, SubscriberEngine};
+use crate::core::calls::{CallId, OnLoss, Route};
+use crate::core::moment::Moment;
+use crate::core::routes::Topic;
+use crate::core::subscriber::part::Phase;
+use bytes::Bytes;
+use flumen_model::{PartitionNumber, Result, TopicId};
+use flumen_wire::{ListOffsetsRequest, OffsetOf, decode_reply};
+use std::time::Duration;
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A topic of which the subscriber, or its consumer group, reads all partitions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WholeTopic {
+    id: TopicId,
+    /// The partition count when the subscriber first saw the topic.
+    initial_count: u32,
+    /// The highest partition count so far.
+    count: u32,
+}
+
+impl WholeTopic {
+    pub(super) fn new(topic: &Topic) -> WholeTopic {
+        let count = topic.partitions.len() as u32;
+        WholeTopic { id: topic.id, initial_count: count, count }
+    }
+}
+
+impl SubscriberEngine {
+    /// Refreshes the metadata, which also shows whether the node that is asked still knows the leaders.
+    pub(super) fn refresh_if_due(&mut self, now: Moment) {
+        if self.parts.is_empty() {
+            return;
+        }
+        if now >= *self.refresh_at.get_or_insert(now.plus(REFRESH_INTERVAL)) {
+            self.refresh_at = Some(now.plus(REFRESH_INTERVAL));
+            self.session.routes().distrust();
+            (0..self.parts.len()).for_each(|id| self.poll_log_start(id, now));
+        }
+    }
+
+    /// Starts to read the partitions that the latest metadata adds. A group member gets them from its coordinator instead.
+    pub(super) fn add_new_partitions(&mut self, now: Moment) {
+        if self.member.is_some() {
+            return;
+        }
+        let mut added = Vec::new();
+        for (name, whole) in &mut self.whole_topics {
+            let Some(topic) = self.session.routes().known(name).filter(|topic| topic.id == whole.id) else {
+                continue;
+            };
+            let count = whole.count.max(topic.partitions.len() as u32);
+            added.extend((whole.count..count).map(|number| (name.clone(), PartitionNumber(number))));
+            whole.count = count;
+        }
+        added.into_iter().for_each(|(name, number)| self.add_partition(&name, number, now));
+    }
+
+    /// Whether a partition without a committed offset is newer than the reader, so that all of its records are unread: it appeared
+    /// while this subscriber ran, or another partition of its topic has a committed offset.
+    pub(super) fn is_added_partition(&mut self, id: PartId) -> bool {
+        let part = &self.parts[id];
+        let (Some(whole), Some(topic)) =
+            (self.whole_topics.get(&part.topic), self.session.routes().known(&part.topic))
+        else {
+            return false;
+        };
+        let kept = self.kept.as_ref().filter(|kept| !kept.is_empty());
+        (whole.id == topic.id && part.number.0 >= whole.initial_count)
+            || kept.is_some_and(|kept| topic.partitions.iter().any(|group| kept.contains_key(group)))
+    }
+
+    /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the high watermark.
+    fn poll_log_start(&mut self, id: PartId, now: Moment) {
+        let part = &self.parts[id];
+        let (Phase::Live { place, handle }, Some((_, group))) = (part.phase, part.home) else { return };
+        if part.wanted >= part.high_watermark
+            || self.has_unread(id)
+            || self.session.reports_gaps(place)
+            || self.log_start_calls.values().any(|polled| *polled == handle)
+        {
+            return;
+        }
+        let route = Route::Owner { topic: part.topic.to_string(), group };
+        let call = self.session.call(
+            ListOffsetsRequest { group, of: OffsetOf::Earliest },
+            route,
+            OnLoss::Again,
+            now,
+        );
+        self.log_start_calls.insert(call, handle);
+    }
+
+    /// Takes the response to a call if it is a log start. After an error, the next refresh polls again.
+    pub(super) fn take_log_start(&mut self, call: CallId, result: &Result<Bytes>) {
+        if let (Some(handle), Ok(body)) = (self.log_start_calls.remove(&call), result)
+            && let Ok(Some(log_start)) = decode_reply::<ListOffsetsRequest>(body).map(|reply| reply.offset)
+        {
+            self.skip(handle, log_start);
+        }
+    }
+}
