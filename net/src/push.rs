@@ -10,6 +10,7 @@ use flumen_io::Host;
 use flumen_io::local::{select2, timeout};
 use flumen_model::batch::Batches;
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
+use flumen_wire::node::{FEATURE_SKIP, encode_skip};
 use flumen_wire::{
     PushHead, SubscribeReply, SubscribeRequest, encode_push_end_led, encode_push_header, frame,
 };
@@ -235,7 +236,7 @@ impl<H: Host> Connection<H> {
                 self.push(&turn, (partition.high_watermark(), partition.log_start()), slices);
                 self.again(turn.handle);
             }
-            Ok(TailRead::AtEnd) => {}
+            Ok(TailRead::AtEnd) => self.skip(&turn, partition.high_watermark()),
             Ok(TailRead::OnDisk) => self.push_from_disk(turn, partition),
             // It has just lost its leadership, or won it.
             Err(error) if is_passing(&error) && !self.router.is_alone() => {
@@ -265,10 +266,13 @@ impl<H: Host> Connection<H> {
             };
             let Some(fetched) = fetched else { return };
             let failed = match fetched {
+                Ok(found) if found.records.is_empty() => {
+                    this.skip(&turn, found.log_start);
+                    None
+                }
+                // Dropped and fetched again later: thousands of subscriptions could each hold a batch here.
+                Ok(_) if this.is_congested() => None,
                 Ok(mut found) => {
-                    while this.is_congested() && !this.is_closed() {
-                        this.drained.notified().await;
-                    }
                     this.push(&turn, (found.high_watermark, found.log_start), &mut found.records);
                     None
                 }
@@ -294,8 +298,9 @@ impl<H: Host> Connection<H> {
         if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
             one.reading = true;
         }
-        // What is in flight for this read and what waits for that, done before the client has room for it.
-        let ahead = turn.bytes_max.min(2 * self.shard.limits().read_bytes_in_flight_max);
+        // What is in flight for this read and what waits for that, done before the client has room for it. The credit is no
+        // bound: a read returns a whole batch.
+        let ahead = 2 * self.shard.limits().read_bytes_in_flight_max;
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
         drop(self.shard.host().spawn(async move {
@@ -316,7 +321,7 @@ impl<H: Host> Connection<H> {
             }
             match read {
                 // Nothing is left up to where the end was: only what is new is worth another turn.
-                Ok(()) if !has_come && partition.high_watermark() == end => {}
+                Ok(()) if !has_come && partition.high_watermark() == end => this.skip(&turn, end),
                 Ok(()) => this.again(turn.handle),
                 // The log start has passed where the read began; the subscription may be beyond that by now. Its next
                 // turn says.
@@ -360,6 +365,18 @@ impl<H: Host> Connection<H> {
             slices.drain(..).for_each(|slice| out.slice(slice));
         });
         is_all
+    }
+
+    /// Tells the client that no record is left between its position and `offset`. Older clients see the gap in the next push.
+    fn skip(self: &Rc<Self>, turn: &Turn<H>, offset: Offset) {
+        if self.features.get() & FEATURE_SKIP == 0 || offset <= turn.from {
+            return;
+        }
+        match self.subscriptions.borrow_mut().of(turn) {
+            Some(one) => one.next = offset,
+            None => return,
+        }
+        self.out(|out| out.pack(|pack| encode_skip(turn.handle, offset, pack)));
     }
 
     /// Queues a subscription again: there may be more.

@@ -77,7 +77,8 @@ impl<H: Host> Server<H> {
     }
 
     fn serve(self: &Rc<Self>, stream: H::Stream, correlation: u32, hello: &HelloRequest, unread: BytesMut) {
-        let (version, features) = hello.negotiate().expect("the acceptor has negotiated before");
+        let (version, _) = hello.negotiate().expect("the acceptor has negotiated before");
+        let features = hello.features & flumen_wire::node::FEATURES;
         let connection = Connection::new(
             self.shard.clone(),
             self.router.clone(),
@@ -85,6 +86,7 @@ impl<H: Host> Server<H> {
             version,
             hello.client_id.clone(),
         );
+        connection.features.set(features);
         if self.closing.get() {
             self.open.fetch_sub(1, Ordering::Relaxed);
             connection.abort();

@@ -1,7 +1,14 @@
 //! The shipped client takes records straight to their leader, goes on with the next one, and finds a way where leaders are hidden.
 
+use crate::client::Client;
 use crate::going_on::{Reader, Writer};
+use crate::insist;
 use crate::nodes::{on_three, on_three_told};
+use flumen_client::core::subscriber::SubscriberEngine;
+use flumen_client::{Settings, Start, SubscriberSettings};
+use flumen_io::Host;
+use flumen_model::Offset;
+use flumen_wire::{CreateTopicRequest, SubscribeRequest, TrimRequest};
 use std::time::Duration;
 
 /// Less than between two questions for routes: only who is told is as fast.
@@ -48,4 +55,36 @@ fn what_is_for_hidden_leaders_goes_through_the_node_that_can_be_reached() {
         assert!(waited < AT_ONCE, "the way is known: {waited:?}");
         reader.has_all(&host, &writer).await;
     });
+}
+
+#[test]
+fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
+    // A node that passes the subscription on learns of the gap when its fetch times out.
+    for (hidden, seconds) in [(None, 1), (Some("10.0.0.66"), 12)] {
+        on_three_told(3, hidden, move |nodes| async move {
+            let host = nodes.host.clone();
+            let settings = vec![("queue".to_owned(), "true".to_owned())];
+            let create = CreateTopicRequest { name: "t".into(), partitions: 1, settings };
+            insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+            let leader = nodes.leader().await;
+            let (old_client, group) = nodes.home(leader, "t").await;
+            old_client.produce(group, &["a", "b", "c"]).await.unwrap();
+            old_client.ask(&TrimRequest { group, before_offset: Offset(3) }).await.unwrap();
+            let subscribe = SubscribeRequest { group, handle: 1, offset: Offset(1), credit_bytes: 1000 };
+            old_client.ask(&subscribe).await.unwrap();
+
+            let settings = SubscriberSettings { start: Start::Offset(Offset(1)), ..Default::default() };
+            let engine = SubscriberEngine::new(Settings::default(), settings).unwrap();
+            let client = Client::start(&host, &nodes.native((leader + 1) % 3).to_string(), engine);
+            client.act(|engine, _| engine.add_topic("t"));
+            host.sleep(Duration::from_secs(seconds)).await;
+            assert!(client.act(|engine, now| engine.next_read(now)).is_none());
+            assert_eq!(client.act(|engine, _| engine.positions())[0].2, Offset(3));
+            assert_eq!(client.act(|engine, _| engine.take_gaps())[0].2, Offset(1)..Offset(3));
+
+            // A client without the feature gets no frame that it does not know.
+            old_client.produce(group, &["d"]).await.unwrap();
+            assert_eq!(old_client.take_pushes().await.len(), 1);
+        });
+    }
 }
