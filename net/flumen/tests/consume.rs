@@ -5,7 +5,7 @@ mod common;
 
 use common::{Ended, Node, assert_says, collect, node, numbers, send_signal, sorted, until};
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -149,4 +149,60 @@ fn a_reading_to_the_end_ends_when_the_rest_of_a_queue_is_deleted_before_it_gets_
     assert!(reading.0.wait().unwrap().success());
     let (count, said) = (printed.join().unwrap().lines().count(), said.join().unwrap());
     assert!(said.contains(&format!("jobs/0: offsets {count} to 399 are gone")), "{count} came: {said}");
+}
+
+#[test]
+fn a_running_reader_of_any_kind_reads_an_added_partition_from_its_start() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], "0\n");
+    let flags: [&[&str]; 3] = [&[], &["--subscription", "s"], &["--group", "g"]];
+    let mut readings =
+        flags.map(|flags| spawn(&node, &[&["consume", "t", "-o", "0", "-n", "4"], flags].concat()));
+    let outputs = readings.each_mut().map(|reading| {
+        let mut output = BufReader::new(reading.0.stdout.take().unwrap());
+        output.read_line(&mut String::new()).unwrap();
+        collect(output)
+    });
+    node.ok(&["topic", "alter", "t", "-p", "3"]);
+    node.produce(&["t", "-p", "1"], &numbers(1, 3));
+    for (reading, output) in readings.iter_mut().zip(outputs) {
+        until("the added partition is read", || reading.0.try_wait().unwrap().is_some());
+        assert_eq!(sorted(&output.join().unwrap()), [1, 2, 3]);
+    }
+    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+        assert_eq!(node.ok(&["consume", "t", flag, name, "-e"]), "", "{flag} has committed what it printed");
+    }
+}
+
+#[test]
+fn a_subscription_reads_a_partition_that_was_added_between_two_runs_from_its_start() {
+    let (_directory, node) = node();
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], "1\n");
+    let consume = ["consume", "t", "--subscription", "s", "-e"];
+    assert_eq!(node.ok(&consume), "");
+    node.ok(&["topic", "alter", "t", "-p", "2"]);
+    node.produce(&["t", "-p", "1"], &numbers(2, 4));
+    assert_eq!(sorted(&node.ok(&consume)), [2, 3, 4]);
+    assert_eq!(node.ok(&consume), "");
+}
+
+#[test]
+fn a_gap_that_no_record_follows_is_reported_and_committed() {
+    let (_directory, node) = node();
+    for (topic, setting) in [("log", "queue=false"), ("jobs", "queue=true")] {
+        node.ok(&["topic", "create", topic, "--set", setting]);
+        node.produce(&[topic], &numbers(1, 2));
+        let readers = KEEPERS.map(|flag| (flag, format!("{topic}{flag}")));
+        for (flag, name) in &readers {
+            node.ok(&["consume", topic, flag, name, "-o", "start", "-e"]);
+        }
+        node.produce(&[topic], &numbers(3, 9));
+        node.ok(&["topic", "trim", topic, "--partition", "0", "--before", "9"]);
+        for (flag, name) in &readers {
+            assert_says(&node.run(&["consume", topic, flag, name, "-e"]), 0, "offsets 2 to 8");
+            assert_eq!(position(&node, name), 9, "{name}");
+        }
+    }
 }

@@ -19,6 +19,7 @@ use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, Subscribe
 use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
 use flumen_wire::{PartitionMetadata, TopicMetadata};
 use output::Output;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,16 +73,21 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
     let stop = stop_on_signals()?;
     let mut ask = Ask::connect(servers)?;
     let (topics, mut bounds) = (ask.matching(&args.topics, args.regex)?, Bounds::default());
+    let committed = match (&args.group, &args.subscription) {
+        (Some(name), _) => subscription::positions(&mut ask, name)?.unwrap_or_default(),
+        (None, Some(name)) => subscription::positions_or_new(&mut ask, name)?,
+        (None, None) => BTreeMap::new(),
+    };
+    let committed: Positions = committed.into_values().map(|one| (one.group, one.offset)).collect();
     for topic in &topics {
         args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
         if args.to_end {
-            bounds.add(&mut ask, topic, args)?;
+            bounds.add(&mut ask, topic, args, &committed)?;
         }
     }
     let Bounds { ends, starts, damage } = bounds;
-    args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, args.from))?;
-    let keeper =
-        args.subscription.as_ref().map(|name| Keeper::open(ask, servers, name, &topics)).transpose()?;
+    args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, &committed, args.from))?;
+    let keeper = args.subscription.as_ref().map(|name| Keeper::new(ask, servers, name, &topics, committed));
     let mut reading = Reading {
         args,
         servers,
@@ -120,14 +126,21 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
 }
 
 /// Says what a member may not expect of its group.
-fn tell_joiner(ask: &mut Ask, name: &str, topics: &[TopicMetadata], from: Position) -> Result<()> {
+fn tell_joiner(
+    ask: &mut Ask,
+    name: &str,
+    topics: &[TopicMetadata],
+    committed: &Positions,
+    from: Position,
+) -> Result<()> {
     if subscription::readers(ask, name)?.readers > 0 {
         print::note(&format!(
             "note: {name} is being read with --subscription: that reader ends, since only members may commit"
         ));
     }
-    let kept = subscription::positions(ask, name)?.unwrap_or_default();
-    for topic in topics.iter().filter(|topic| from == Position::End && !subscription::reads(&kept, topic)) {
+    let is_read =
+        |topic: &TopicMetadata| topic.partitions.iter().any(|one| committed.contains_key(&one.group));
+    for topic in topics.iter().filter(|topic| from == Position::End && !is_read(topic)) {
         print::note(&format!(
             "note: group {name} has no position in {}, and begins at the end: --from start reads what is there",
             topic.name
@@ -179,6 +192,10 @@ fn subscriber(
         ..Default::default()
     })?;
     for topic in topics {
+        if args.partition.is_none() && args.last.is_none() {
+            subscriber.add_topic(&topic.name);
+            continue;
+        }
         for (number, partition) in wanted(topic, args) {
             subscriber.add_partition(&topic.name, number);
             if let Some(start) = starts.get(&partition.group) {
@@ -196,12 +213,12 @@ impl Reading<'_> {
             if self.is_stopped() || self.args.count.is_some_and(|count| self.printed >= count) {
                 return Ok(End::Done);
             }
-            let record = match self.subscriber.next(Some(Duration::ZERO))? {
+            let record = match self.next_record(Duration::ZERO)? {
                 Some(record) => Some(record),
                 None if self.args.to_end && self.is_at_end() => return Ok(End::Done),
                 // Nothing more is here: what was printed should be seen before the wait.
                 None if !self.write_while(Output::has_any)? => return Ok(End::ReaderGone),
-                None => self.subscriber.next(Some(WAIT))?,
+                None => self.next_record(WAIT)?,
             };
             if record.is_none() || self.cut_off {
                 self.tell_connection();
@@ -220,28 +237,33 @@ impl Reading<'_> {
         }
     }
 
+    /// The next record, after a note for each gap that precedes it.
+    fn next_record(&mut self, wait: Duration) -> Result<Option<Record>> {
+        let record = self.subscriber.next(Some(wait))?;
+        for (topic, number, gap) in self.subscriber.take_gaps() {
+            if self.args.group.is_none() {
+                // Nothing after a partition's end belongs to this reading.
+                let is_read = |group: &GroupId| !self.args.to_end || self.ends.contains_key(group);
+                match group_of(&self.topics, &topic, number).filter(is_read) {
+                    Some(group) => drop(self.next.insert(group, gap.end)),
+                    None if self.args.to_end => continue,
+                    None => {}
+                }
+            }
+            tell_gap(&topic, number, gap);
+        }
+        Ok(record)
+    }
+
     fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Nothing came for a while. Who follows a log waits for ever; who reads to its end wants to know when there is
-    /// no node to read from, or no record left: a queue's workers may have done the rest meanwhile.
+    /// Nothing came for a while. Following a log waits for ever; reading to its end fails when no node answers.
     fn bear_silence(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
         if self.args.to_end && began.elapsed() >= SILENCE_MAX {
-            let mut ask = Ask::connect(self.servers)?;
-            for topic in &self.topics {
-                // What does not answer now is asked again after the next silence.
-                let states = ask.describe(&topic.partitions).unwrap_or_default();
-                for (number, PartitionMetadata { group, .. }) in wanted(topic, self.args) {
-                    let is_gone =
-                        |end: &Offset| states.get(group).is_some_and(|state| state.log_start >= *end);
-                    let Some(end) = self.ends.get(group).copied().filter(is_gone) else { continue };
-                    self.ends.remove(group);
-                    let next = self.next.get(group).copied().unwrap_or(end);
-                    tell_gap(&topic.name, PartitionNumber(number), next..end);
-                }
-            }
+            Ask::connect(self.servers)?;
             *since = None;
         }
         Ok(())
@@ -251,6 +273,8 @@ impl Reading<'_> {
     fn tell_connection(&mut self) {
         let servers = self.servers;
         match self.subscriber.trouble() {
+            // The stall note has named the missing leader.
+            Some(error) if error.code == Code::NotReady => {}
             Some(error) if !self.cut_off => {
                 print::note(&format!("note: lost the connection to {servers}, trying again: {error}"));
                 self.cut_off = true;
@@ -281,19 +305,32 @@ impl Reading<'_> {
     /// Prints a record. False when nobody reads any more.
     fn take(&mut self, record: Record) -> Result<bool> {
         // A member prints all that it gets: it would be kept as read.
-        if let Some(group) =
-            group_of(&self.topics, &record.topic, record.partition).filter(|_| self.args.group.is_none())
-        {
-            if self.args.to_end && !self.is_before_end(group, record.offset) {
-                return Ok(true);
-            }
-            let expected = self.next.insert(group, record.offset.plus(1));
-            tell_gap(&record.topic, record.partition, expected.unwrap_or(record.offset)..record.offset);
+        if self.args.group.is_some() {
+            return self.print(record);
+        }
+        self.look_up_added(&record.topic, record.partition)?;
+        let group = group_of(&self.topics, &record.topic, record.partition);
+        if self.args.to_end && !group.is_some_and(|group| self.is_before_end(group, record.offset)) {
+            return Ok(true);
+        }
+        if let Some(group) = group {
+            self.next.insert(group, record.offset.plus(1));
             if let Some(last) = self.args.last.filter(|_| !self.args.per_partition) {
                 return self.newest.add(group, record, last).map(|()| true);
             }
         }
         self.print(record)
+    }
+
+    /// Refreshes a topic's metadata if a subscription has to commit an offset for a partition that was added meanwhile.
+    fn look_up_added(&mut self, topic: &str, number: PartitionNumber) -> Result<()> {
+        if let Some(keeper) = self.keeper.as_mut().filter(|_| !self.args.to_end)
+            && let Ok(at) = self.topics.binary_search_by_key(&topic, |topic| &topic.name)
+            && self.topics[at].partitions.len() <= number.0 as usize
+        {
+            self.topics[at] = keeper.topic_with(topic, number, self.stop)?;
+        }
+        Ok(())
     }
 
     fn print(&mut self, record: Record) -> Result<bool> {
@@ -358,6 +395,9 @@ impl Reading<'_> {
             return self.commit_as_member(group);
         }
         self.tell_company();
+        for (topic, number, _) in self.subscriber.positions() {
+            self.look_up_added(&topic, number)?;
+        }
         // A partition that has shown nothing is kept where it began, so that the next reading begins there too.
         for (group, position) in self.positions() {
             self.next.entry(group).or_insert(position);
@@ -375,10 +415,6 @@ impl Reading<'_> {
     }
 
     fn commit_as_member(&mut self, name: &str) -> Result<bool> {
-        self.subscriber
-            .take_gaps()
-            .into_iter()
-            .for_each(|(topic, number, gone)| tell_gap(&topic, number, gone));
         let kept = self.subscriber.commit_before(self.out.unwritten(), Some(COMMIT_WAIT));
         self.last_commit = Some(Instant::now());
         match kept.as_ref().map_err(|error| error.code) {
@@ -418,10 +454,8 @@ fn group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber) -> O
 
 /// Says so when records went away before they were read.
 fn tell_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
-    if !gone.is_empty() {
-        let (first, last) = (gone.start, gone.end.0 - 1);
-        print::note(&format!(
-            "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or given up"
-        ));
-    }
+    let (first, last) = (gone.start, gone.end.0 - 1);
+    print::note(&format!(
+        "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or given up"
+    ));
 }

@@ -2,9 +2,8 @@
 //! node went away meanwhile. It must never keep what its caller has not shown.
 
 use super::ask::Ask;
-use super::subscription;
 use flumen_client::Servers;
-use flumen_model::{GroupId, Kind, Offset, Result};
+use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result};
 use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,23 +29,33 @@ pub(crate) struct Keeper {
 }
 
 impl Keeper {
-    /// Asks where the subscription stopped. One that is new has no positions yet.
-    pub(crate) fn open(
-        mut ask: Ask,
+    /// A keeper for a subscription with these committed offsets.
+    pub(crate) fn new(
+        ask: Ask,
         servers: &Servers,
         name: &str,
         topics: &[TopicMetadata],
-    ) -> Result<Keeper> {
-        let kept = subscription::positions_or_new(&mut ask, name)?
-            .into_values()
-            .map(|kept| (kept.group, kept.offset))
-            .collect();
-        let epochs = topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .map(|one| (one.group, one.leader_epoch))
-            .collect();
-        Ok(Keeper { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), kept })
+        kept: Positions,
+    ) -> Keeper {
+        let epochs = topics.iter().flat_map(leader_epochs).collect();
+        Keeper { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), kept }
+    }
+
+    /// A topic's metadata, once it includes an added partition. Offsets can be committed for all of its partitions afterwards.
+    pub(crate) fn topic_with(
+        &mut self,
+        name: &str,
+        added: PartitionNumber,
+        stop: &AtomicBool,
+    ) -> Result<TopicMetadata> {
+        let topic = self.with_retries(stop, |ask| {
+            let topic = ask.topic(name)?;
+            // This node may lag behind the one that the subscriber asks.
+            Ask::partition(&topic, added).map_err(|error| Error::new(Code::NotReady, error.message))?;
+            Ok(topic)
+        })?;
+        self.epochs.extend(leader_epochs(&topic));
+        Ok(topic)
     }
 
     /// What the node keeps.
@@ -68,20 +77,19 @@ impl Keeper {
             metadata: String::new(),
         };
         let positions = moved.iter().map(position).collect();
-        self.commit(&CommitPositionsRequest { subscription: self.name.clone(), positions }, stop)?;
+        let request = CommitPositionsRequest { subscription: self.name.clone(), positions };
+        // Committing twice changes nothing.
+        self.with_retries(stop, |ask| ask.node(&request))?;
         self.kept.extend(moved);
         Ok(())
     }
 
-    /// Carrying a commit out twice changes nothing.
-    fn commit(&mut self, request: &CommitPositionsRequest, stop: &AtomicBool) -> Result<()> {
+    fn with_retries<T>(&mut self, stop: &AtomicBool, call: impl Fn(&mut Ask) -> Result<T>) -> Result<T> {
         let began = Instant::now();
         loop {
             let asked = match &mut self.ask {
-                Some(ask) => ask.node(request).map(drop),
-                None => {
-                    Ask::connect(&self.servers).and_then(|ask| self.ask.insert(ask).node(request).map(drop))
-                }
+                Some(ask) => call(ask),
+                None => Ask::connect(&self.servers).and_then(|ask| call(self.ask.insert(ask))),
             };
             match asked {
                 Err(error)
@@ -95,4 +103,8 @@ impl Keeper {
             }
         }
     }
+}
+
+fn leader_epochs(topic: &TopicMetadata) -> impl Iterator<Item = (GroupId, u32)> {
+    topic.partitions.iter().map(|partition| (partition.group, partition.leader_epoch))
 }

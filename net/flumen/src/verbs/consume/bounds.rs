@@ -26,7 +26,13 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    pub(super) fn add(&mut self, ask: &mut Ask, topic: &TopicMetadata, args: &ConsumeArgs) -> Result<()> {
+    pub(super) fn add(
+        &mut self,
+        ask: &mut Ask,
+        topic: &TopicMetadata,
+        args: &ConsumeArgs,
+        committed: &Positions,
+    ) -> Result<()> {
         let states = ask.describe(&topic.partitions)?;
         for (number, partition) in wanted(topic, args) {
             let wrong =
@@ -50,8 +56,8 @@ impl Bounds {
                 ));
             }
             let end = args.until.map_or(Ok(end), |until| ask.resolve(partition, until))?.min(end);
-            // Else no record would say that it is the last one.
-            if state.log_start < end {
+            // An empty partition is skipped, unless a committed offset has to pass the deleted records.
+            if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {
                 self.ends.insert(partition.group, end);
                 self.starts.extend(
                     args.last.map(|last| {
