@@ -205,3 +205,31 @@ fn each_verb_has_a_man_page() {
         );
     }
 }
+
+#[test]
+fn produce_warns_once_about_suspicious_input_and_still_writes_it() {
+    let (_directory, node) = node();
+    node.ok(&words("topics create t"));
+    let long_file = "a\r".repeat(3 << 20);
+    let cases: [(&str, &[u8], i32, Option<&str>); 8] = [
+        ("produce t -K :", b"\x1f\x8b\x08\0\r\nx\ry\n", 0, Some("gzip")),
+        ("produce t", b"\x28\xb5\x2f\xfd\0", 0, Some("zstd")),
+        ("produce t", b"a\rb\rc\r", 0, Some("carriage return without")),
+        ("produce t", long_file.as_bytes(), 64, Some("carriage return without")),
+        ("produce t -K :", b"k:v\nx\ny\n", 0, Some("line 2")),
+        ("produce t -K : -k default", b"x\n", 0, None),
+        ("produce t --raw", b"a\rb\r\n", 0, None),
+        ("produce t -K :", b":v\n", 0, None),
+    ];
+    for (command, input, code, warning) in cases {
+        let output = node.feed(&words(command), input);
+        assert_says(&output, code, warning.unwrap_or(""));
+        assert_eq!(
+            said(&output).matches("note:").count(),
+            usize::from(warning.is_some()),
+            "{}",
+            said(&output)
+        );
+    }
+    assert_eq!(node.ok(&words(r"consume t --from-beginning -e -f %o")).lines().count(), 10);
+}

@@ -70,6 +70,26 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
+    /// A note if the input begins with the magic number of a compressed file.
+    pub(crate) fn compression_note(&mut self) -> Option<String> {
+        let (format, command) = match self.reader.fill_buf().unwrap_or_default() {
+            [0x1f, 0x8b, 0x08, ..] => ("gzip", "zcat"),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => ("zstd", "zstdcat"),
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => ("xz", "xzcat"),
+            [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', ..] => ("bzip2", "bzcat"),
+            _ => return None,
+        };
+        Some(format!(
+            "note: {} is compressed with {format}, and its bytes are written without decompression: pipe it through {command}",
+            self.name
+        ))
+    }
+
+    /// The line read last; of one that is too long, its beginning.
+    pub(crate) fn latest(&self) -> &[u8] {
+        &self.line
+    }
+
     /// The number of the line read last, from 1.
     pub(crate) fn number(&self) -> u64 {
         self.number
@@ -108,6 +128,11 @@ pub(crate) fn as_text(line: &[u8], is_first: bool) -> (&[u8], Option<&'static st
         (Some(_), Some(_)) => Some("a byte order mark and a carriage return"),
     };
     (bare.or(unmarked).unwrap_or(line), lost)
+}
+
+/// Whether a line has a carriage return before its last byte.
+pub(crate) fn has_bare_carriage_return(line: &[u8]) -> bool {
+    line.split_last().is_some_and(|(_, rest)| rest.contains(&b'\r'))
 }
 
 /// Key and value of a line: the key stands before the first `separator`. Without one in the line, it is all value.

@@ -2,7 +2,7 @@
 //! written.
 
 use super::ask::{Ask, settings};
-use super::lines::{Lines, as_text, split};
+use super::lines::{Lines, as_text, has_bare_carriage_return, split};
 use super::status;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
@@ -46,18 +46,53 @@ struct Input {
     /// A person or a program may be at the other end: what came must not wait for what comes.
     live: bool,
     bar: ProgressBar,
-    /// Whether it was said that a line has lost something.
-    has_lost: bool,
+    /// The warnings that need not be printed any more.
+    warned: Warned,
+}
+
+/// Each kind of warning is printed for its first line only.
+#[derive(Default)]
+struct Warned {
+    /// The input is compressed, so warnings about its lines would mislead.
+    compressed: bool,
+    lost_bytes: bool,
+    carriage_return: bool,
+    missing_separator: bool,
 }
 
 impl Input {
+    /// Looks at the first bytes: refuses UTF-16, and warns about compressed data.
+    fn check_encoding(&mut self, is_raw: bool) -> Result<()> {
+        if let Some(note) = self.lines.compression_note() {
+            print::note(&note);
+            self.warned.compressed = true;
+        }
+        if is_raw { Ok(()) } else { self.lines.refuse_utf_16() }
+    }
+
+    fn warn_of_carriage_return(&mut self, has_one: bool) {
+        if has_one {
+            let text = format_args!(
+                "contains a carriage return without a line feed, which does not end a record: convert such line ends with tr '\\r' '\\n'"
+            );
+            self.warn_once(|warned| &mut warned.carriage_return, text);
+        }
+    }
+
+    /// Prints a note about the latest line, unless its kind has been printed.
+    fn warn_once(&mut self, kind: fn(&mut Warned) -> &mut bool, text: std::fmt::Arguments<'_>) {
+        if !self.warned.compressed && !std::mem::replace(kind(&mut self.warned), true) {
+            print::note(&format!("note: {} {text}", self.lines.place()));
+        }
+    }
+
     fn open(file: Option<&Path>) -> Result<Input> {
         let of = |reader: Box<dyn Read>, name: &str| {
             Lines::new(BufReader::with_capacity(READ_BYTES, reader), name)
         };
         let Some(path) = file.filter(|path| *path != Path::new("-")) else {
             let lines = of(Box::new(std::io::stdin()), "standard input");
-            return Ok(Input { lines, live: true, bar: ProgressBar::hidden(), has_lost: false });
+            return Ok(Input { lines, live: true, bar: ProgressBar::hidden(), warned: Warned::default() });
         };
         let name = path.display().to_string();
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
@@ -72,7 +107,12 @@ impl Input {
         } else {
             ProgressBar::hidden()
         };
-        Ok(Input { lines: of(Box::new(file), &name), live: !metadata.is_file(), bar, has_lost: false })
+        Ok(Input {
+            lines: of(Box::new(file), &name),
+            live: !metadata.is_file(),
+            bar,
+            warned: Warned::default(),
+        })
     }
 }
 
@@ -127,8 +167,7 @@ impl Writing {
         })
     }
 
-    fn send(&mut self, line: &[u8], args: &ProduceArgs) -> Result<()> {
-        let (key, value) = split(line, self.separator.as_deref().map(str::as_bytes));
+    fn send(&mut self, key: Option<&[u8]>, value: &[u8], args: &ProduceArgs) -> Result<()> {
         let mut record = self.pattern.clone();
         record.key = key.map(|key| key.to_vec().into()).or(record.key);
         record.value =
@@ -147,18 +186,38 @@ impl Writing {
     /// Sends the next line, if there is one.
     fn send_next(&mut self, input: &mut Input, args: &ProduceArgs) -> Result<bool> {
         let is_first = input.lines.number() == 0;
-        if is_first && !args.raw {
-            input.lines.refuse_utf_16()?;
+        if is_first {
+            input.check_encoding(args.raw)?;
         }
-        let Some(line) = input.lines.next()? else { return Ok(false) };
+        let line = match input.lines.next() {
+            Ok(Some(line)) => line,
+            Ok(None) => return Ok(false),
+            Err(error) => {
+                // A large file whose lines end in carriage returns is one line that is too long.
+                let has_carriage_return = has_bare_carriage_return(input.lines.latest());
+                input.warn_of_carriage_return(has_carriage_return && !args.raw);
+                return Err(error);
+            }
+        };
         let (line, lost) = if args.raw { (line, None) } else { as_text(line, is_first) };
-        self.send(line, args)
-            .map_err(|error| Error::new(error.code, format!("{}: {}", input.lines.place(), error.message)))?;
-        if let Some(lost) = lost.filter(|_| !std::mem::replace(&mut input.has_lost, true)) {
-            print::note(&format!(
-                "note: {} loses {lost}, as later ones may; --raw keeps every byte",
-                input.lines.place()
-            ));
+        let has_carriage_return =
+            !args.raw && !input.warned.carriage_return && has_bare_carriage_return(line);
+        let (key, value) = split(line, self.separator.as_deref().map(str::as_bytes));
+        let lacks_separator =
+            key.is_none() && self.separator.as_ref().is_some_and(|separator| !separator.is_empty());
+        let sent = self.send(key, value, args);
+        input.warn_of_carriage_return(has_carriage_return);
+        sent.map_err(|error| Error::new(error.code, format!("{}: {}", input.lines.place(), error.message)))?;
+        if let Some(lost) = lost.filter(|_| !has_carriage_return) {
+            let text = format_args!("loses {lost}, as later ones may; --raw keeps every byte");
+            input.warn_once(|warned| &mut warned.lost_bytes, text);
+        }
+        // With --key, a line without the separator is expected.
+        if lacks_separator && args.key.is_none() {
+            let text = format_args!(
+                "has no key separator: it is written as a value without a key, as later ones may be"
+            );
+            input.warn_once(|warned| &mut warned.missing_separator, text);
         }
         Ok(true)
     }
