@@ -102,8 +102,13 @@ impl<H: Host> Connection<H> {
         let here = (self.shard.node(), self.shard.id());
         let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
         let mut found: BTreeMap<GroupId, Result<QueueStanding>> = BTreeMap::new();
-        for &group in &request.groups {
-            match self.elsewhere(group).unwrap_or(Ok(here)) {
+        let view = self.shard.view();
+        for group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
+            // On a single node the partition may be on another shard.
+            match self
+                .elsewhere(group)
+                .unwrap_or_else(|| Ok(self.router.place_of(&view, group).unwrap_or(here)))
+            {
                 Ok(place) => by_place.entry(place).or_default().push(group),
                 Err(error) => drop(found.insert(group, Err(error))),
             }

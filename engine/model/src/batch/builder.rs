@@ -53,6 +53,13 @@ impl BatchBuilder {
         })
     }
 
+    /// Replaces the limit before compression, without the cap of [`BatchBuilder::new`]. The caller must expect a finished batch
+    /// that is too large for any topic.
+    #[must_use]
+    pub fn with_uncompressed_limit(self, bytes_max: usize) -> BatchBuilder {
+        BatchBuilder { bytes_max, ..self }
+    }
+
     /// Adds a record and tells the batch's size so far. `BatchTooLarge` when it does not fit: then nothing was
     /// added; finish the batch and try again, unless the batch [is empty](BatchBuilder::is_empty), when no batch
     /// ever holds the record. A null value is a tombstone, not an empty one.
