@@ -87,6 +87,7 @@ impl<H: Host> Shard<H> {
             return Err(Error::new(Code::UnknownSubscription, message));
         }
         let mut after = before.clone().unwrap_or_default().altered(&ask.change)?;
+        after.update_partition_counts(&self.view(), self.moment().wall);
         if before.as_ref() == Some(&after) {
             return self.confirm_leading(&control.positions).await.map(|()| after);
         }

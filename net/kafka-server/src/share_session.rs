@@ -32,6 +32,8 @@ pub(crate) struct ShareSession {
     pub(crate) holder: Holder,
     next_epoch: i32,
     pub(crate) partitions: BTreeSet<SharePartition>,
+    /// Partitions whose start offset is decided: by the group's settings, or because they were opened as added partitions.
+    pub(crate) started: BTreeSet<SharePartition>,
     /// Counts its fetches: each begins with another partition, so that a full one starves no other.
     pub(crate) turn: usize,
     pub(crate) lent_from: BTreeSet<(ShardId, GroupId)>,
@@ -104,6 +106,7 @@ impl ShareSession {
             holder: Holder { member, line },
             next_epoch: BEGINS,
             partitions: BTreeSet::new(),
+            started: BTreeSet::new(),
             turn: 0,
             lent_from: BTreeSet::new(),
             group: ShareGroup::default(),
@@ -114,7 +117,11 @@ impl ShareSession {
 
     pub(crate) fn bytes(&self) -> usize {
         SESSION_BYTES
-            + PARTITION_BYTES * (self.partitions.len() + self.lent_from.len() + self.group.topics.len())
+            + PARTITION_BYTES
+                * (self.partitions.len()
+                    + self.started.len()
+                    + self.lent_from.len()
+                    + 3 * self.group.topics.len())
     }
 
     /// Whether the coordinator knows that the group reads a topic. Until then no partition must.

@@ -2,6 +2,7 @@
 //! what it has settled lies with each partition ([`crate::shares`]), and its `members` are in memory alone.
 
 mod members;
+mod partition_counts;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use crate::positions::Generation;
 use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The type of such a group, and of its members' protocol.
 pub const SHARE: &str = "share";
@@ -138,7 +140,10 @@ impl ShareGroup {
     pub fn altered(mut self, change: &ShareChange) -> Result<ShareGroup> {
         match change {
             ShareChange::Read(topics) => self.topics.extend(topics),
-            ShareChange::Forget(topics) => self.topics.retain(|topic| !topics.contains(topic)),
+            ShareChange::Forget(topics) => {
+                let gone = BTreeSet::from_iter(topics);
+                self.topics.retain(|topic| !gone.contains(topic));
+            }
             ShareChange::Settings(changes) => {
                 changes.iter().try_for_each(|(key, change)| self.set(key, change))?;
             }

@@ -1,6 +1,8 @@
 //! ShareFetch and ShareAcknowledge: what a member says of its records is durable first, then it gets more. The partitions decide
 //! all of it, as for workers of the native protocol.
 
+mod added;
+
 use super::fetch::WAIT_MS_MAX;
 use super::{partition, refusal};
 use crate::Coded;
@@ -14,7 +16,7 @@ use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{Refusal, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
-use flumen_model::{GroupId, Result, ShardId, TopicId};
+use flumen_model::{GroupId, Result, ShardId, TopicId, UnixMillis};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -63,8 +65,11 @@ impl<H: Host> Connection<H> {
             self.end_share_session(session).await;
             return Ok(reply);
         }
-        if request.records_max > 0 {
+        if request.records_max > 0 && request.bytes_max > 0 {
             self.acquire(&request, &mut session, &mut reply).await;
+        } else if request.records_max > 0 {
+            // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
+            host.sleep(wait_of(&request)).await;
         }
         reply.lock_ms = session.lock_ms;
         self.share_sessions.borrow_mut().keep(request, session);
@@ -112,9 +117,15 @@ impl<H: Host> Connection<H> {
     async fn acquire(&self, request: &ShareRequest, session: &mut ShareSession, reply: &mut ShareReply) {
         let is_new = self.learn_group(&request.group, session).await;
         let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<GroupId>>::new(), BTreeMap::new());
-        for named in &session.partitions {
+        for named in &session.partitions.clone() {
             match (self.share_place(*named), &is_new) {
                 (Ok((shard, group)), _) if session.may_read(named.0) => {
+                    if let Err(error) =
+                        self.open_if_added(&request.group, session, *named, (shard, group)).await
+                    {
+                        reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
+                        continue;
+                    }
                     by_shard.entry(shard).or_default().push(group);
                     names.insert(group, *named);
                 }
@@ -126,8 +137,9 @@ impl<H: Host> Connection<H> {
         }
         session.turn = session.turn.wrapping_add(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
+        let terms = session.group.terms_at(UnixMillis(self.server.host().wall_ms()));
         let wish = ShareWish {
-            share: Share { name: request.group.as_str().into(), terms: session.group.terms() },
+            share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
             groups: in_turn(by_shard, session.turn),
             records_max: request.records_max.unsigned_abs(),

@@ -209,3 +209,51 @@ fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without
         });
     }
 }
+
+#[test]
+fn a_partition_that_is_added_later_is_read_from_its_start_even_after_a_restart() {
+    let world = MemWorld::new();
+    in_world(&world, |rig| async move {
+        rig.create(1, &[]).await;
+        rig.produce(0, 2).await;
+        assert_eq!(rig.member("audit").await.take(9, 0).await, []);
+    });
+    in_world(&world, |rig| async move {
+        let grow = flumen_wire::GrowTopicRequest { name: TOPIC.to_owned(), partitions: 2 };
+        crate::common::Asker::connect_newest(&rig.host, 0).await.ask(&grow).await.unwrap();
+        rig.produce(1, 3).await;
+        assert_eq!(rig.member("audit").await.take(9, 100).await, [(1, 0, 2, 1)]);
+        assert_eq!(rig.member("new").await.take(9, 100).await, [], "a new group starts at the end");
+    });
+}
+
+#[test]
+fn a_partition_that_a_group_opens_late_is_read_from_when_the_group_began() {
+    on_a_node(|rig| async move {
+        rig.create(2, &[]).await;
+        rig.produce(1, 2).await;
+        rig.sleep_ms(10).await;
+        let mut member = rig.member("audit").await;
+        let mut only_first = member.next().with_max_records(9);
+        only_first.topics[0].partitions.truncate(1);
+        assert_eq!(member.ask(only_first).await.error_code, 0);
+        rig.sleep_ms(5_000).await;
+        rig.produce(1, 1).await;
+        assert_eq!(rig.member("audit").await.take(9, 100).await, [(1, 2, 2, 1)]);
+    });
+}
+
+#[test]
+fn a_fetch_of_zero_bytes_acquires_nothing() {
+    on_a_node(|rig| async move {
+        rig.create(1, &QUEUE).await;
+        rig.produce(0, 1).await;
+        let mut member = rig.member(TOPIC).await;
+        for (bytes_max, expected) in [(0, vec![]), (1, vec![1])] {
+            let request = member.next().with_max_records(9).with_max_bytes(bytes_max);
+            let parts = member.ask(request).await.responses.into_iter().flat_map(|topic| topic.partitions);
+            let deliveries = parts.flat_map(|part| part.acquired_records).map(|run| run.delivery_count);
+            assert_eq!(deliveries.collect::<Vec<_>>(), expected);
+        }
+    });
+}

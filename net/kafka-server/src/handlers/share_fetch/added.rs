@@ -1,0 +1,48 @@
+//! Partitions that were added to a topic after a share group began to read it. The group starts at their first record: members
+//! learn of a new partition later than producers do.
+
+use crate::connection::Connection;
+use crate::share_session::ShareSession;
+use flumen_cores::ShareWish;
+use flumen_engine::shares::{Share, Start, Terms};
+use flumen_io::Host;
+use flumen_kafka::share::SharePartition;
+use flumen_model::{GroupId, Result, ShardId};
+use std::time::Duration;
+
+impl<H: Host> Connection<H> {
+    /// Opens the share group at the log start of an added partition, unless it is open there. Does nothing for other partitions.
+    pub(super) async fn open_if_added(
+        &self,
+        name: &str,
+        session: &mut ShareSession,
+        (topic, number): SharePartition,
+        (shard, group): (ShardId, GroupId),
+    ) -> Result<()> {
+        if session.started.contains(&(topic, number)) {
+            return Ok(());
+        }
+        if session
+            .group
+            .first_added_partition(topic)
+            .is_some_and(|first| i64::from(number) >= i64::from(first.0))
+        {
+            let open = ShareWish {
+                share: Share {
+                    name: name.into(),
+                    terms: Terms { start: Start::Earliest, ..session.group.terms() },
+                },
+                holder: session.holder,
+                groups: vec![(shard, vec![group])],
+                records_max: 0,
+                bytes_max: 0,
+                whole_batches: false,
+            };
+            if let Some((_, error)) = self.router().take_shared(&open, Duration::ZERO).await.refused.pop() {
+                return Err(error);
+            }
+        }
+        session.started.insert((topic, number));
+        Ok(())
+    }
+}
