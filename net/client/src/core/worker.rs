@@ -1,24 +1,35 @@
 //! A worker's way to a queue: it asks each leader of the queue's partitions for records, one request at a time, while it has
-//! none. What it says of them goes another way, so that it never waits behind a request for more.
+//! none. What it says of them goes another way, so that it never waits behind a request for more. Records that the application
+//! does not fetch soon are returned to the queue, for other workers.
 
 use crate::core::calls::{CallId, OnLoss, Route};
 use crate::core::link::Place;
-use crate::core::moment::Moment;
+use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::subscriber::open;
 use crate::record::Record;
 use crate::settings::Settings;
 use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
-use flumen_wire::{TakeReply, TakeRequest, decode_reply};
+use flumen_wire::{SettleRequest, Settlement, TakeReply, TakeRequest, Verdict, decode_reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Acquired records wait this long for the application before they are returned.
+const BUFFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval of metadata refreshes, and the longest wait of a request. Both delay the use of an added partition.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a deleted queue has to be recreated before the worker reports an error.
+const RECREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after the queue or one of its partitions was not found.
+const MISSING_BACKOFF: Duration = Duration::from_millis(200);
 
 /// How a worker takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSettings {
-    /// The most records that it takes at once. It has them for itself until it has settled them: more are faster, and fewer are
-    /// fairer to other workers.
+    /// The most records that it takes at once: more are faster, and fewer are fairer to other workers. Records that the
+    /// application has not fetched after half a second go back to the queue, which does not count as a delivery.
     pub records_max: u32,
     /// The most bytes that it takes at once; one batch comes even when it is larger.
     pub bytes_max: u32,
@@ -38,6 +49,14 @@ pub(crate) struct Taken {
     pub(crate) deliveries: u8,
 }
 
+/// The queue's state in the latest metadata.
+#[derive(Clone, Copy, Debug)]
+enum Presence {
+    NeverSeen,
+    Present,
+    MissingSince(Moment),
+}
+
 /// See the head of this file.
 #[derive(Debug)]
 pub struct WorkerEngine {
@@ -47,7 +66,15 @@ pub struct WorkerEngine {
     settings: WorkerSettings,
     /// Requests without an answer, by whom they ask.
     asked: BTreeMap<CallId, Place>,
+    /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
+    returning: BTreeMap<CallId, GroupId>,
     taken: VecDeque<Result<Taken>>,
+    /// When the records in `taken` are returned.
+    return_at: Option<Moment>,
+    refresh_at: Moment,
+    /// No request is sent before this time.
+    retry_at: Moment,
+    presence: Presence,
     is_wanted: bool,
     /// The partition that is looked at first; another one each time.
     turn: usize,
@@ -62,7 +89,12 @@ impl WorkerEngine {
             worker,
             settings: own,
             asked: BTreeMap::new(),
+            returning: BTreeMap::new(),
             taken: VecDeque::new(),
+            return_at: None,
+            refresh_at: Moment::default().plus(REFRESH_INTERVAL),
+            retry_at: Moment::default(),
+            presence: Presence::NeverSeen,
             is_wanted: false,
             turn: 0,
         })
@@ -100,16 +132,17 @@ impl WorkerEngine {
     }
 
     fn ask(&mut self, now: Moment) {
+        if now >= self.refresh_at {
+            self.refresh_at = now.plus(REFRESH_INTERVAL);
+            self.session.routes().distrust();
+        }
         let queue = self.queue.clone();
         let groups = match self.session.routes().topic(&queue) {
             Lookup::Known(topic) => topic.partitions.clone(),
             Lookup::Asked => return,
-            Lookup::Absent => {
-                let message = format!("there is no queue {queue}: create it with `queue=true`");
-                self.taken.push_back(Err(Error::new(Code::UnknownTopic, message)));
-                return;
-            }
+            Lookup::Absent => return self.note_missing(now),
         };
+        self.presence = Presence::Present;
         self.turn = (self.turn + 1) % groups.len().max(1);
         let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
         for group in groups[self.turn..].iter().chain(&groups[..self.turn]) {
@@ -119,9 +152,10 @@ impl WorkerEngine {
             }
         }
         // Less than what a connection without an answer is given.
-        let wait = self.session.settings().request_timeout / 2;
+        let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
         for (place, groups) in by_place {
-            if self.asked.values().any(|asked| *asked == place) {
+            let is_returning = self.returning.values().any(|group| groups.contains(group));
+            if is_returning || self.asked.values().any(|asked| *asked == place) {
                 continue;
             }
             let route = Route::Owner { topic: queue.to_string(), group: groups[0] };
@@ -137,6 +171,57 @@ impl WorkerEngine {
         }
     }
 
+    /// Waits for a deleted queue to be recreated, then reports it.
+    fn note_missing(&mut self, now: Moment) {
+        if let Presence::Present = self.presence {
+            self.presence = Presence::MissingSince(now);
+        }
+        let queue = &self.queue;
+        let message = match self.presence {
+            Presence::NeverSeen => format!("there is no queue {queue}: create it with `queue=true`"),
+            Presence::MissingSince(since) if since.until(now) >= RECREATE_TIMEOUT => {
+                format!("the queue {queue} was deleted: create it again with `queue=true`")
+            }
+            _ => {
+                self.retry_at = now.plus(MISSING_BACKOFF);
+                return;
+            }
+        };
+        self.taken.push_back(Err(Error::new(Code::UnknownTopic, message)));
+    }
+
+    /// Returns buffered records once the application has been busy for too long. Requests to several leaders can all be answered,
+    /// so this is needed even with `records_max` 1.
+    fn return_unfetched(&mut self, now: Moment) {
+        if !self.taken.iter().any(Result::is_ok) {
+            self.return_at = None;
+            return;
+        }
+        if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
+            return;
+        }
+        for (group, settlements) in neighbours(self.waiting(), Verdict::Return) {
+            let route = Route::Owner { topic: self.queue.to_string(), group };
+            let request = SettleRequest { group, worker: self.worker, settlements };
+            // The leader releases the records of a lost connection by itself.
+            self.returning.insert(self.session.call(request, route, OnLoss::Tell, now), group);
+        }
+        self.taken.retain(Result::is_err);
+        (self.return_at, self.is_wanted) = (None, false);
+    }
+
+    fn note_response(&mut self, result: Result<TakeReply>, now: Moment) {
+        match result.and_then(|reply| self.unpack(reply)) {
+            Ok(()) => {}
+            // The queue was deleted, and perhaps recreated; or the leader does not know of an added partition yet.
+            Err(error) if error.code == Code::UnknownTopic => {
+                self.session.routes().distrust();
+                self.retry_at = now.plus(MISSING_BACKOFF);
+            }
+            Err(error) => self.taken.push_back(Err(error)),
+        }
+    }
+
     /// Opens what came: of its batches those records that are the worker's.
     fn unpack(&mut self, reply: TakeReply) -> Result<()> {
         let topic = self.session.routes().known(&self.queue);
@@ -145,7 +230,10 @@ impl WorkerEngine {
         let (Some(first), mut run) = (reply.lent.first().map(|lent| lent.first), reply.batches) else {
             return Ok(());
         };
-        open::check(&run)?;
+        // Release 0.1.0 also hands out offsets that have no record.
+        if !run.is_empty() {
+            open::check(&run)?;
+        }
         let mut records = VecDeque::new();
         while !run.is_empty() {
             open::open_first(&mut run, first, (&self.queue, number), &mut records)?;
@@ -169,22 +257,42 @@ impl Engine for WorkerEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            if let Notice::Answered { call, result } = notice
-                && self.asked.remove(&call).is_some()
-            {
-                let reply = result.and_then(|body| decode_reply::<TakeRequest>(&body));
-                if let Err(error) = reply.and_then(|reply| self.unpack(reply)) {
-                    self.taken.push_back(Err(error));
-                }
+            let Notice::Answered { call, result } = notice else { continue };
+            self.returning.remove(&call);
+            if self.asked.remove(&call).is_some() {
+                self.note_response(result.and_then(|body| decode_reply::<TakeRequest>(&body)), now);
             }
         }
-        self.session.routes().forget_absent();
+        self.return_unfetched(now);
         if self.is_wanted && self.taken.is_empty() {
+            if now < self.retry_at {
+                return;
+            }
             self.ask(now);
         }
+        self.session.routes().forget_absent();
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        self.session.deadline(now)
+        let retry = Some(self.retry_at).filter(|at| *at > now);
+        earlier(self.session.deadline(now), earlier(self.return_at, retry))
     }
+}
+
+/// The same said of records, in as few words as it takes.
+pub(crate) fn neighbours(
+    mut records: Vec<(GroupId, Offset)>,
+    verdict: Verdict,
+) -> BTreeMap<GroupId, Vec<Settlement>> {
+    records.sort_unstable();
+    records.dedup();
+    let mut by_group: BTreeMap<GroupId, Vec<Settlement>> = BTreeMap::new();
+    for (group, first) in records {
+        let said = by_group.entry(group).or_default();
+        match said.last_mut().filter(|last| last.end == first) {
+            Some(last) => last.end = first.plus(1),
+            None => said.push(Settlement { first, end: first.plus(1), verdict }),
+        }
+    }
+    by_group
 }

@@ -2,18 +2,19 @@
 //! settled or let go of.
 
 use crate::core::admin;
-use crate::core::worker::{Taken, WorkerEngine, WorkerSettings};
+use crate::core::worker::{Taken, WorkerEngine, WorkerSettings, neighbours};
 use crate::record::Record;
 use crate::servers::Servers;
 use crate::settings::Settings;
 use crate::tokio_face::Admin;
 use crate::tokio_face::shared::{Face, Owner, Shared, closed};
-use flumen_model::{Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, GroupId, Offset, Result};
 use flumen_wire::{Settlement, Verdict};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use tokio::task::JoinHandle;
 const LOCK_MS_USUAL: u64 = 30_000;
 /// Held records are renewed so often while their time runs.
 const RENEWALS: u32 = 3;
+/// How often `queue.lock.ms` is read: the queue can be altered or recreated.
+const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Who waits for records.
 #[derive(Default)]
@@ -102,7 +105,7 @@ impl Worker {
         let (queue, held): (Arc<str>, Arc<Held>) = (queue.into(), Arc::default());
         let keeper =
             Keeper { taking: owner.0.clone(), settles: settles.clone(), queue: queue.clone(), number };
-        let renewing = tokio::spawn(keeper.renew(held.clone()));
+        let renewing = tokio::spawn(keeper.run(held.clone()));
         Ok(Worker { owner, settles, number, queue, held, renewing })
     }
 
@@ -175,6 +178,14 @@ impl Worker {
         self.settle(&[job], Verdict::Reject).await
     }
 
+    /// Returns a record that was not processed. It is available again at once, and this delivery does not count.
+    ///
+    /// # Errors
+    /// As [`Worker::accept`].
+    pub async fn put_back(&self, job: Job) -> Result<()> {
+        self.settle(&[job], Verdict::Return).await
+    }
+
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
     pub async fn close(self) {
         let unseen = self.owner.0.act(|engine, _, _| engine.take_all());
@@ -192,7 +203,13 @@ impl Worker {
         }
         let mut held = self.lock();
         jobs.iter().for_each(|job| drop(held.remove(&(job.group, job.record.offset))));
-        settled
+        settled.map_err(|error| match error.code {
+            Code::UnknownTopic => Error::new(
+                error.code,
+                format!("the queue {} was deleted while this worker held a record of it", self.queue),
+            ),
+            _ => error,
+        })
     }
 }
 
@@ -217,16 +234,30 @@ struct Keeper {
 }
 
 impl Keeper {
+    async fn run(self, held: Arc<Held>) {
+        let lock_ms = AtomicU64::new(self.lock_ms().await.unwrap_or(LOCK_MS_USUAL));
+        let refresh = async {
+            loop {
+                tokio::time::sleep(LOCK_REFRESH_INTERVAL).await;
+                if let Some(current) = self.lock_ms().await {
+                    lock_ms.store(current, Ordering::Relaxed);
+                }
+            }
+        };
+        tokio::join!(refresh, self.renew(&held, &lock_ms));
+    }
+
+    async fn lock_ms(&self) -> Option<u64> {
+        let settings = self.settles.topic(&self.queue).await.ok()?.settings;
+        let lock = settings.iter().find(|(key, _)| key == "queue.lock.ms");
+        lock.map_or(Some(LOCK_MS_USUAL), |(_, value)| value.parse().ok())
+    }
+
     /// Says of all that the worker has that it is still worked on, again and again.
-    async fn renew(self, held: Arc<Held>) {
-        let topic = self.settles.topic(&self.queue).await;
-        let said = topic.ok().and_then(|topic| {
-            let lock = topic.settings.into_iter().find(|(key, _)| key == "queue.lock.ms")?;
-            lock.1.parse().ok()
-        });
-        let every = Duration::from_millis(said.unwrap_or(LOCK_MS_USUAL)) / RENEWALS;
+    async fn renew(&self, held: &Held, lock_ms: &AtomicU64) {
         loop {
-            tokio::time::sleep(every).await;
+            let every = Duration::from_millis(lock_ms.load(Ordering::Relaxed)) / RENEWALS;
+            tokio::time::sleep(every.min(LOCK_REFRESH_INTERVAL)).await;
             let mut all = self.taking.lock().engine.waiting();
             {
                 let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
@@ -247,19 +278,4 @@ impl Keeper {
     async fn say(&self, group: GroupId, said: Vec<Settlement>) -> Result<()> {
         self.settles.ask(admin::settle(&self.queue, group, self.number, said)).await.map(drop)
     }
-}
-
-/// The same said of records, in as few words as it takes.
-fn neighbours(mut records: Vec<(GroupId, Offset)>, verdict: Verdict) -> BTreeMap<GroupId, Vec<Settlement>> {
-    records.sort_unstable();
-    records.dedup();
-    let mut by_group: BTreeMap<GroupId, Vec<Settlement>> = BTreeMap::new();
-    for (group, first) in records {
-        let said = by_group.entry(group).or_default();
-        match said.last_mut().filter(|last| last.end == first) {
-            Some(last) => last.end = first.plus(1),
-            None => said.push(Settlement { first, end: first.plus(1), verdict }),
-        }
-    }
-    by_group
 }
