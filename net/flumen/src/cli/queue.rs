@@ -19,6 +19,17 @@ pub(crate) enum QueueCommand {
         /// The queue.
         name: String,
     },
+    /// Move a queue's dead letters back into the queue, as new jobs.
+    #[command(
+        alias = "requeue",
+        after_help = "\
+Moves the dead letters that exist when the command starts, and deletes them from dlq.NAME. If the command is interrupted, run it
+again: no job is lost, and none is added twice."
+    )]
+    Redrive {
+        /// The queue.
+        name: String,
+    },
     /// Delete all records of a queue, taken or not, for good.
     Purge {
         /// The queue.
@@ -31,7 +42,7 @@ pub(crate) enum QueueCommand {
 #[command(after_help = "\
 Without --exec each record is printed, and then done. With it the command is run for each: the record's value is its standard
 input, and its exit code says what becomes of the record. 0: it is done. 100: it can never be done, and goes to the dead letters.
-Anything else: somebody tries again later.
+Anything else: somebody tries again later. If the shell cannot find or execute the command, the worker stops and no delivery counts.
 
 Examples:
   flumen queue take jobs --count 10

@@ -1,5 +1,7 @@
 //! `flumen queue …`: what an operator does with a queue and with no other topic.
 
+mod redrive;
+mod shell;
 mod take;
 
 use super::ask::{Ask, now, settings};
@@ -30,6 +32,7 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, form: Form) -> Resu
         QueueCommand::Take(args) => return take::run(args, servers, form),
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), form)?,
         QueueCommand::Dead { name } => return dead(name, servers, form),
+        QueueCommand::Redrive { name } => redrive::run(name, servers, form)?,
         QueueCommand::Purge { name } => purge(&mut Ask::connect(servers)?, name, form)?,
     }
     Ok(Exit::Ok)
@@ -49,6 +52,9 @@ struct Standing {
     waiting: u64,
     dead: u64,
     oldest_ms: Option<i64>,
+    /// Why the counts are unknown.
+    #[serde(skip)]
+    error: Option<Error>,
 }
 
 #[derive(Serialize)]
@@ -67,18 +73,25 @@ fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
     }
     topics.retain(is_queue);
     let (mut admin, now) = (Client::of_servers(servers.clone(), settings()).admin()?, now());
-    let queues = topics.iter().map(|topic| standing(&mut admin, topic, now)).collect::<Result<_>>()?;
-    form.answer(&Standings { queues }, table);
-    Ok(())
+    let queues: Vec<_> =
+        topics.iter().map(|topic| standing(&mut admin, topic, now)).collect::<Result<_>>()?;
+    let error = queues.iter().find_map(|queue| queue.error.clone());
+    // The counts in JSON are numbers, which cannot say "unknown".
+    if error.is_none() || form != Form::Json {
+        form.answer(&Standings { queues }, table);
+    }
+    error.map_or(Ok(()), Err)
 }
 
 fn standing(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result<Standing> {
     let found = admin.describe_queue(&topic.name)?;
-    if let Some(code) = found.iter().find_map(|queue| queue.error) {
-        let message =
-            format!("a partition of {} does not say how it stands ({code:?}): try again", topic.name);
-        return Err(Error::new(code, message));
-    }
+    let error = found.iter().enumerate().find_map(|(number, queue)| {
+        let (name, code) = (&topic.name, queue.error?);
+        let message = format!(
+            "failed to count the records of {name}/{number} ({code:?}): try again, or see `flumen cluster status`"
+        );
+        Some(Error::new(code, message))
+    });
     let sum = |part: fn(&QueueDescription) -> u64| found.iter().map(part).sum();
     let since = found.iter().filter_map(|queue| queue.since).min();
     Ok(Standing {
@@ -88,6 +101,7 @@ fn standing(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result
         waiting: sum(|queue| queue.waiting),
         dead: sum(|queue| queue.dead),
         oldest_ms: since.map(|since| (now.0 - since.0).max(0)),
+        error,
     })
 }
 
@@ -97,6 +111,12 @@ fn table(standings: &Standings) -> String {
         [("queue", Side::Left), ("ready", right), ("lent", right), ("waiting", right), ("dead", right)];
     let mut table = Table::new(&[&columns[..], &[("oldest", right)]].concat());
     for queue in &standings.queues {
+        if queue.error.is_some() {
+            table.row::<6>(std::array::from_fn(|column| {
+                if column == 0 { &queue.name } else { "?" }.to_owned()
+            }));
+            continue;
+        }
         let oldest = queue.oldest_ms.map(|age| units::span(Duration::from_millis(age as u64)));
         let counts = [queue.ready, queue.lent, queue.waiting, queue.dead].map(units::count);
         let [ready, lent, waiting, dead] = counts;

@@ -1,6 +1,7 @@
 //! `flumen queue take`: a worker on the command line. A record is done when it was printed, or when the command that it was given
 //! to has ended well.
 
+use super::shell;
 use crate::cli::queue::TakeArgs;
 use crate::exit::Exit;
 use crate::print::{self, Form};
@@ -10,7 +11,6 @@ use crate::verbs::format::Format;
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
 use std::io::{self, Write};
-use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -28,6 +28,9 @@ pub(crate) fn run(args: &TakeArgs, servers: &Servers, form: Form) -> Result<Exit
         let message =
             format!("{0} is no queue: read it with `flumen consume {0}`, or set queue=true", args.name);
         return Err(Error::new(Code::InvalidRequest, message));
+    }
+    if let Some(command) = &args.exec {
+        shell::check_before_run(command)?;
     }
 
     let format = if form == Form::Json { &Format::Json } else { &args.format };
@@ -73,8 +76,8 @@ async fn take_all(args: &TakeArgs, worker: &mut Worker, format: &Format, stop: &
         match &args.exec {
             Some(command) => give(command, job, format, worker).await?,
             None => {
-                if !print(&job, format)? {
-                    worker.release(job, Some(Duration::ZERO)).await?;
+                if !print(&job, format).await? {
+                    settled(worker.put_back(job).await)?;
                     break;
                 }
                 settled(worker.accept(job).await)?;
@@ -87,9 +90,15 @@ async fn take_all(args: &TakeArgs, worker: &mut Worker, format: &Format, stop: &
 }
 
 /// Prints a record. False when nobody reads any more.
-fn print(job: &Job, format: &Format) -> Result<bool> {
-    let mut out = io::stdout().lock();
-    match format.write(job, &mut out).and_then(|()| out.flush()) {
+async fn print(job: &Job, format: &Format) -> Result<bool> {
+    let mut text = Vec::new();
+    format.write(job, &mut text).expect("memory takes whatever it is given");
+    // A slow reader must not block the runtime, which renews this record and returns the buffered ones.
+    let written = tokio::task::spawn_blocking(move || {
+        let mut out = io::stdout().lock();
+        out.write_all(&text).and_then(|()| out.flush())
+    });
+    match written.await.map_err(io::Error::other).flatten() {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => {
@@ -109,10 +118,11 @@ async fn give(command: &str, job: Job, format: &Format, worker: &Worker) -> Resu
     let place = format!("{}/{} {}", job.topic, job.partition, job.offset);
     let run = command.to_owned();
     // On a thread of its own: meanwhile the record stays ours.
-    let ended = tokio::task::spawn_blocking(move || ended(&run, &input)).await;
-    let ended = ended.map_err(io::Error::other).flatten().map_err(|error| {
-        Error::new(Code::InvalidRequest, format!("the command {command:?} cannot be run: {error}"))
-    })?;
+    let ended = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
+    let ended = match ended.expect("running a command does not panic") {
+        Ok(ended) => ended,
+        Err(error) => return settled(worker.put_back(job).await).and(Err(error)),
+    };
     settled(match ended.code() {
         Some(0) => worker.accept(job).await,
         Some(REJECTS) => worker.reject(job).await,
@@ -124,19 +134,10 @@ async fn give(command: &str, job: Job, format: &Format, worker: &Worker) -> Resu
     })
 }
 
-fn ended(command: &str, input: &[u8]) -> io::Result<ExitStatus> {
-    let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A command need not read what it is given.
-        let _ = stdin.write_all(input);
-    }
-    child.wait()
-}
-
-/// Somebody else may have the record by now: that is no reason to end.
+/// Another worker may have the record by now, or its queue was recreated: neither is a reason to stop.
 fn settled(result: Result<()>) -> Result<()> {
     match result {
-        Err(error) if error.code == Code::NotLent => {
+        Err(error) if matches!(error.code, Code::NotLent | Code::UnknownTopic) => {
             print::note(&format!("note: {error}"));
             Ok(())
         }

@@ -1,0 +1,325 @@
+//! `flumen queue redrive`: moves dead letters back into their queue, one batch at a time.
+//!
+//! Each batch takes three durable steps: commit a [`Transfer`] that names the letters and an idempotent producer's sequence number,
+//! append the jobs under that number, delete the letters. A run that finds an unfinished transfer repeats its append, which the
+//! partition ignores if it has the batch already.
+
+use crate::print::{self, Form, units};
+use crate::verbs::ask::{Ask, connect_for, now, settings};
+use bytes::Bytes;
+use flumen_client::Servers;
+use flumen_client::blocking::RawConnection;
+use flumen_client::core::connection::Event;
+use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
+use flumen_model::node::limits::{ORDINARY_BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
+use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::records::{self, Record};
+use flumen_model::{Code, Error, GroupId, Kind, Offset, ProducerId, Result, ShardId};
+use flumen_wire::{
+    Acks, CommitPositionsRequest, DeleteSubscriptionRequest, FetchPositionsRequest, FetchRequest, FrameKind,
+    InitProducerRequest, OffsetOf, PartitionMetadata, PingRequest, Position, ReadersRequest, TopicMetadata,
+    TrimRequest,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::{Duration, Instant};
+
+/// Every worker receives the whole batch of its job, so batches stay small.
+const BATCH_BYTES_MAX: usize = 64 * 1024;
+/// How long a request is retried, and how long another run is waited for.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Serialize)]
+struct Summary<'a> {
+    name: &'a str,
+    records: u64,
+}
+
+/// One batch on its way back; stored as the metadata of a committed offset.
+#[derive(Serialize, Deserialize, Clone, Copy)]
+struct Transfer {
+    /// The offset after its last dead letter. The committed offset is that of the first.
+    end: u64,
+    /// The Raft group of the queue's partition.
+    target: u64,
+    producer: i64,
+    sequence: i32,
+}
+
+/// A job without the headers that its dead letter added.
+struct Job {
+    offset: Offset,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+struct Redrive {
+    ask: Ask,
+    queue: TopicMetadata,
+    /// The name under which transfers are committed.
+    subscription: String,
+    /// Excludes other runs while it is open.
+    lock: RawConnection,
+    connections: BTreeMap<ShardId, RawConnection>,
+    producer: ProducerId,
+    /// The next sequence number for each partition of the queue.
+    sequences: BTreeMap<GroupId, i32>,
+    batches: usize,
+    records: u64,
+}
+
+/// Runs the subcommand.
+pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
+    let mut ask = Ask::connect(servers)?;
+    let queue = ask.topic(name)?;
+    if !super::is_queue(&queue) {
+        return Err(Error::new(
+            Code::InvalidRequest,
+            format!("{name} is not a queue, so it has no dead letters"),
+        ));
+    }
+    let records = match ask.topic(&format!("{DEAD_LETTERS_BEFORE}{name}")) {
+        Ok(letters) => Redrive::new(ask, queue, &letters)?.move_all(&letters)?,
+        Err(error) if error.code == Code::UnknownTopic => 0,
+        Err(error) => return Err(error),
+    };
+    let text = |_: &Summary<'_>| format!("moved {} back to {name}\n", units::counted(records, "dead letter"));
+    form.answer(&Summary { name, records }, text);
+    Ok(())
+}
+
+impl Redrive {
+    fn new(mut ask: Ask, queue: TopicMetadata, letters: &TopicMetadata) -> Result<Redrive> {
+        let subscription = format!("flumen-redrive.{}", letters.id.0.simple());
+        let lock = retrying(|| {
+            let mut lock = connect_for(FrameKind::Readers, ask.server(), &settings())?;
+            if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0
+            {
+                let message = format!("another redrive of {} is running: wait for it to end", queue.name);
+                return Err(Error::new(Code::Busy, message));
+            }
+            Ok(lock)
+        })?;
+        let producer = ask.node(&InitProducerRequest {})?.producer_id;
+        let (connections, sequences) = Default::default();
+        Ok(Redrive {
+            ask,
+            queue,
+            subscription,
+            lock,
+            connections,
+            producer,
+            sequences,
+            batches: 0,
+            records: 0,
+        })
+    }
+
+    fn move_all(mut self, letters: &TopicMetadata) -> Result<u64> {
+        let fetch = FetchPositionsRequest { subscription: self.subscription.clone() };
+        let unfinished = match self.ask.node(&fetch) {
+            Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
+            reply => reply?.positions,
+        };
+        for source in &letters.partitions {
+            // Jobs that fail again during this run stay dead letters.
+            let end = self.ask.offset(source, OffsetOf::Latest)?.unwrap_or_default();
+            if let Some(stored) = unfinished.iter().find(|stored| stored.group == source.group)
+                && let Ok(transfer) = serde_json::from_str(&stored.metadata)
+            {
+                self.resume(source, stored.offset, transfer)?;
+            }
+            let mut start = self.ask.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+            while let Some(next) = self.move_batch(source, start, end)? {
+                start = next;
+            }
+        }
+        match self.ask.node(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
+            Err(error) if error.code != Code::UnknownSubscription => Err(error),
+            _ => Ok(self.records),
+        }
+    }
+
+    /// Finishes the transfer of an interrupted run.
+    fn resume(&mut self, source: &PartitionMetadata, start: Offset, transfer: Transfer) -> Result<()> {
+        let log_start = self.ask.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+        let jobs = self.read(source, log_start.max(start), Offset(transfer.end), usize::MAX)?;
+        // A queue that was recreated has none of these jobs.
+        let target = self.queue.partitions.iter().find(|partition| partition.group.0 == transfer.target);
+        let Some(target) = target.cloned().filter(|_| !jobs.is_empty()) else { return Ok(()) };
+        print::note(&format!(
+            "note: resuming an interrupted redrive of {}; they can be in the queue twice only if thousands of producers have \
+             written to it since",
+            units::counted(jobs.len() as u64, "dead letter")
+        ));
+        match self.append(&target, &jobs, transfer) {
+            // Some letters were deleted since, so this batch differs from the one that was appended.
+            Err(error) if error.code == Code::OutOfOrderSequence && log_start > start => {}
+            appended => appended?,
+        }
+        self.delete(source, &jobs, transfer)
+    }
+
+    /// Returns the offset after the letters that it moved; `None` when none is left.
+    fn move_batch(
+        &mut self,
+        source: &PartitionMetadata,
+        start: Offset,
+        end: Offset,
+    ) -> Result<Option<Offset>> {
+        let jobs = self.read(source, start, end, BATCH_BYTES_MAX.min(self.batch_bytes_max()))?;
+        let Some(end) = jobs.last().map(|job| job.offset.plus(1)) else { return Ok(None) };
+        let target = self.queue.partitions[self.batches % self.queue.partitions.len()].clone();
+        self.batches += 1;
+        let sequence = self.sequences.entry(target.group).or_default();
+        let transfer =
+            Transfer { end: end.0, target: target.group.0, producer: self.producer.0, sequence: *sequence };
+        *sequence = sequence.wrapping_add(jobs.len() as i32) & i32::MAX;
+
+        self.lock.call(&PingRequest {})?;
+        let metadata = serde_json::to_string(&transfer).expect("numbers can be serialized");
+        let positions = vec![Position { group: source.group, offset: start, leader_epoch: 0, metadata }];
+        self.ask.node(&CommitPositionsRequest { subscription: self.subscription.clone(), positions })?;
+        self.append(&target, &jobs, transfer)?;
+        self.delete(source, &jobs, transfer).map(|()| Some(end))
+    }
+
+    /// Reads jobs from `start` to `end`: at least one, then as many as fit in `bytes_max`.
+    fn read(
+        &mut self,
+        source: &PartitionMetadata,
+        start: Offset,
+        end: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<Job>> {
+        let (mut jobs, mut bytes, mut next, mut scratch) = (Vec::new(), 0, start, Vec::new());
+        while next < end {
+            let fetch = FetchRequest {
+                group: source.group,
+                offset: next,
+                bytes_max: BATCH_BYTES_MAX as u32,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
+            let run = retrying(|| self.connection(source.shard)?.call(&fetch))?.batches;
+            if run.is_empty() {
+                break;
+            }
+            for batch in Batches::new(&run) {
+                batch.check_crc()?;
+                for record in records::open(&batch, &mut scratch, UNPACKED_BYTES_MAX)? {
+                    let record = record?;
+                    if !(start..end).contains(&record.offset) {
+                        continue;
+                    }
+                    let job = Job::of(&record);
+                    bytes += job.bytes();
+                    if bytes > bytes_max && !jobs.is_empty() {
+                        return Ok(jobs);
+                    }
+                    jobs.push(job);
+                }
+                next = batch.next_offset();
+            }
+        }
+        Ok(jobs)
+    }
+
+    fn append(&mut self, target: &PartitionMetadata, jobs: &[Job], transfer: Transfer) -> Result<()> {
+        let mut batch = encode(jobs, transfer, Compression::None)?;
+        // A job that is larger than the queue's limit was produced compressed.
+        for compression in [Compression::Gzip, Compression::Zstd] {
+            if batch.len() > self.batch_bytes_max() {
+                batch = encode(jobs, transfer, compression)?;
+            }
+        }
+        let appended = retrying(|| {
+            let connection = self.connection(target.shard)?;
+            connection.send_batch(target.group, Acks::Quorum, &batch)?;
+            loop {
+                if let Event::Appended { result, .. } = connection.recv()? {
+                    return result.map(drop);
+                }
+            }
+        });
+        appended.map_err(|error| {
+            let (queue, offset) = (&self.queue.name, jobs[0].offset);
+            let message = format!(
+                "failed to move the dead letter at offset {offset} back to {queue}, after {} others: {error}; run the command \
+                 again to continue",
+                self.records
+            );
+            Error::new(error.code, message)
+        })
+    }
+
+    fn delete(&mut self, source: &PartitionMetadata, jobs: &[Job], transfer: Transfer) -> Result<()> {
+        self.ask
+            .shard(source.shard, &TrimRequest { group: source.group, before_offset: Offset(transfer.end) })?;
+        self.records += jobs.len() as u64;
+        Ok(())
+    }
+
+    /// The queue's `max.message.bytes`. Metadata omits the node's limit, for which its default stands in.
+    fn batch_bytes_max(&self) -> usize {
+        let set = self.queue.settings.iter().find(|(key, _)| key == "max.message.bytes");
+        set.and_then(|(_, value)| value.parse().ok()).unwrap_or(1 << 20).min(ORDINARY_BATCH_BYTES_MAX)
+    }
+
+    fn connection(&mut self, shard: ShardId) -> Result<&mut RawConnection> {
+        Ok(match self.connections.entry(shard) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(none) => {
+                none.insert(RawConnection::connect_with(self.ask.server(), Some(shard), &settings())?)
+            }
+        })
+    }
+}
+
+impl Job {
+    fn of(letter: &Record<'_>) -> Job {
+        let headers = letter.headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
+        let mut headers: Vec<_> = headers.collect();
+        if let Some(added) = headers.iter().rposition(|(key, _)| key == b"__dlq.errors.topic") {
+            headers.truncate(added);
+        }
+        let (key, value) = (letter.key.map(<[u8]>::to_vec), letter.value.map(<[u8]>::to_vec));
+        Job { offset: letter.offset, key, value, headers }
+    }
+
+    /// An upper bound of its size in a batch, including the batch's header.
+    fn bytes(&self) -> usize {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|(key, value)| 10 + key.len() + length(value));
+        100 + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
+
+/// The jobs get the current time, so that the queue's time to live and delay start again.
+fn encode(jobs: &[Job], transfer: Transfer, compression: Compression) -> Result<Bytes> {
+    let mut builder = BatchBuilder::new(0, compression)?.with_uncompressed_limit(UNPACKED_BYTES_MAX);
+    let (producer_id, time) = (ProducerId(transfer.producer), now());
+    builder.set_sequence(Sequence { producer_id, producer_epoch: 0, base_sequence: transfer.sequence });
+    for job in jobs {
+        let headers: Vec<_> = job.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect();
+        builder.append(time, job.key.as_deref(), job.value.as_deref(), &headers)?;
+    }
+    Ok(builder.finish())
+}
+
+fn retrying<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Err(error)
+                if matches!(error.kind(), Kind::Retry | Kind::NotLeader)
+                    && began.elapsed() < RETRY_TIMEOUT =>
+            {
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            result => return result,
+        }
+    }
+}
