@@ -320,7 +320,7 @@ impl<H: Host> Partition<H> {
     ) -> Result<bool> {
         let term = self.check_writable(full)?;
         let settings = self.settings.borrow();
-        if settings.is_queue() && settings.retention_bytes().is_some_and(|most| self.bytes() >= most) {
+        if self.is_full_queue() {
             let message = "the queue is full: its consumers must commit what they have taken, or give it more retention.bytes";
             return Err(Error::new(Code::DiskFull, message));
         }

@@ -274,7 +274,7 @@ impl<H: Host> Shard<H> {
         let ack = ack.filter(|_| acks != Acks::None).map(|ack| (acks, ack));
         let bytes = batch.len();
         let now = self.timestamp();
-        let full = self.log.is_full();
+        let full = self.prepare_append(&partition);
         if partition.produce(batch, now, &self.limits, full, |batch| self.share(batch), ack)? {
             self.mark(&*partition);
             self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));

@@ -11,10 +11,11 @@ use crate::replicated::Role;
 use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
 use flumen_io::Host;
+use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::{Entry, EntryKind};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -62,6 +63,8 @@ pub(super) struct Sharing {
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
     /// Groups that are opened or closed by a command that is not committed yet.
     changing: RefCell<BTreeSet<Box<str>>>,
+    /// Where the log start was in the segments at the last measurement. Only for queues with `retention.bytes`.
+    deleted: Cell<DeletedPrefix>,
 }
 
 impl Sharing {
@@ -77,7 +80,7 @@ impl Sharing {
 
     /// Another leader lends, or this one begins anew.
     pub(super) fn forget_lent(&self) {
-        drop((self.lendings.take(), self.terms.take(), self.changing.take()));
+        drop((self.lendings.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
     }
 }
 
@@ -174,6 +177,45 @@ impl<H: Host> Partition<H> {
         let shares = self.sharing.shares.borrow();
         let takes = shares.iter().filter(|(_, ledger)| ledger.takes() && self.settings().is_queue());
         takes.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
+    }
+
+    /// After a read at `from` returned nothing: the end of the offsets that a repair has left without records, or `from`.
+    pub(crate) fn gap_end(&self, from: Offset) -> Offset {
+        let Some(segments) = self.log.segments() else { return from };
+        let next = segments.after_loss(from);
+        // Records that the journal lost are after the last stored batch.
+        if next >= segments.end_offset() { self.high_watermark() } else { next }
+    }
+
+    /// Whether this is a queue whose remaining records have reached `retention.bytes`. Finished records do not count, although
+    /// they stay on disk until their whole segment is deleted.
+    pub(super) fn is_full_queue(&self) -> bool {
+        let Some((segments, bytes_max)) = self.log.segments().zip(self.reached_queue_limit()) else {
+            return false;
+        };
+        segments.retained_bytes(self.log_start(), self.sharing.deleted.get()) >= bytes_max
+    }
+
+    /// A queue's `retention.bytes`, if its segments are at least that large.
+    fn reached_queue_limit(&self) -> Option<u64> {
+        let settings = self.settings.borrow();
+        settings.retention_bytes().filter(|bytes_max| settings.is_queue() && self.bytes() >= *bytes_max)
+    }
+
+    /// Whether [`Partition::is_full_queue`] depends on [`Partition::measure_deleted`] being called regularly.
+    pub(crate) fn needs_measuring(&self) -> bool {
+        self.reached_queue_limit().is_some() && self.is_serving()
+    }
+
+    /// Finds the log start in the segments. After a failed read the previous result stays, which overstates the queue's size.
+    pub(crate) async fn measure_deleted(&self, host: &H, budget: &ReadBudget) {
+        let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
+        let previous = self.sharing.deleted.get();
+        if let Some(deleted) =
+            Box::pin(segments.deleted_prefix(host, budget, self.log_start(), previous)).await
+        {
+            self.sharing.deleted.set(deleted);
+        }
     }
 
     /// Looks at what a share group lends; `None` of one that was never opened.

@@ -93,7 +93,7 @@ impl<H: Host> Shard<H> {
             Start::Earliest => partition.log_start(),
             Start::Latest => end,
             Start::Ago(ms) => {
-                let time = self.host.wall_ms().saturating_sub_unsigned(ms).max(0);
+                let time = self.corrected_time().0.saturating_sub_unsigned(ms).max(0);
                 Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };
@@ -155,11 +155,12 @@ impl<H: Host> Shard<H> {
             appetite.bytes_max.min((appetite.records_max as usize).saturating_mul(RECORD_BYTES_USUAL));
         loop {
             self.open_share(partition, share).await?;
-            let look = partition.with_lending(&share.name, self.moment(), |lending, wanted, rules| {
-                let first = lending.first_free(wanted, rules);
-                let first = first.filter(|first| !(appetite.has_some && lending.comes_alone(*first)));
-                first.ok_or_else(|| lending.next_change(wanted, rules))
-            })?;
+            let look =
+                partition.with_lending(&share.name, self.delivery_time(), |lending, wanted, rules| {
+                    let first = lending.first_free(wanted, rules);
+                    let first = first.filter(|first| !(appetite.has_some && lending.comes_alone(*first)));
+                    first.ok_or_else(|| lending.next_change(wanted, rules))
+                })?;
             let first = match look.ok_or_else(|| no_share(&share.name))? {
                 Err(look_again) => return Ok(Taken::Nothing(look_again)),
                 Ok(_) if appetite.records_max == 0 => return Ok(Taken::Records(Vec::new(), Vec::new())),
@@ -171,29 +172,36 @@ impl<H: Host> Shard<H> {
                 }
                 read => read?,
             };
+            let stored = contiguous_offsets(&records);
+            let gap_end = if stored.is_empty() { partition.gap_end(first) } else { stored.start };
+            if gap_end > first.max(partition.log_start()) {
+                self.settle_gap(partition, &share.name, first..gap_end).await?;
+                continue;
+            }
             let bytes: usize = records.iter().map(Bytes::len).sum();
             if bytes == 0 || (appetite.has_some && bytes > appetite.bytes_max) {
                 return Ok(Taken::Nothing(None));
             }
-            let lent = partition.with_lending(&share.name, self.moment(), |lending, wanted, rules| {
-                let batches = || records.iter().flat_map(|run| Batches::new(run));
-                lending.note_times(
-                    batches().map(|one| (one.base_offset(), one.max_timestamp())),
-                    wanted,
-                    rules,
-                );
-                // While it was read, others may have taken some or all of it.
-                let first = lending.first_free(wanted, rules)?.max(first);
-                let (mut records_max, ends) =
-                    (u64::from(appetite.records_max), || batches().map(|one| one.next_offset()));
-                if appetite.whole_batches {
-                    let end = ends().find(|end| *end >= first.plus(records_max));
-                    records_max = end.map_or(records_max, |end| end.0 - first.0);
-                }
-                let rules =
-                    &Rules { lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis), ..*rules };
-                Some(lending.lend(holder, first..ends().last()?, records_max, wanted, rules))
-            })?;
+            let lent =
+                partition.with_lending(&share.name, self.delivery_time(), |lending, wanted, rules| {
+                    let batches = || records.iter().flat_map(|run| Batches::new(run));
+                    let times =
+                        batches().map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
+                    lending.note_times(times, wanted, rules);
+                    // While it was read, others may have taken some or all of it.
+                    let first = lending.first_free(wanted, rules)?.max(first);
+                    let (mut records_max, ends) =
+                        (u64::from(appetite.records_max), || batches().map(|one| one.next_offset()));
+                    if appetite.whole_batches {
+                        let end = ends().find(|end| *end >= first.plus(records_max));
+                        records_max = end.map_or(records_max, |end| end.0 - first.0);
+                    }
+                    let rules = &Rules {
+                        lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis),
+                        ..*rules
+                    };
+                    Some(lending.lend(holder, first..stored.end, records_max, wanted, rules))
+                })?;
             let lent = lent.flatten().unwrap_or_default();
             if let (Some(first), Some(last)) = (lent.first(), lent.last()) {
                 let records = batches_with(records, first.first..last.end);
@@ -202,6 +210,15 @@ impl<H: Host> Shard<H> {
             }
             self.host.yield_now().await;
         }
+    }
+
+    /// Settles offsets that have no record, as after `repair --accept-loss`: no worker could acknowledge them.
+    async fn settle_gap(&self, partition: &Rc<Partition<H>>, share: &str, gap: Range<Offset>) -> Result<()> {
+        self.wait_to_settle().await;
+        let fates = partition
+            .with_lending(share, self.delivery_time(), |lending, wanted, _| lending.skip_gap(gap, wanted))?;
+        self.tended.add(partition.group());
+        self.commit_of(partition, partition.propose_fates(share, fates.unwrap_or_default())?).await
     }
 
     /// Refuses what a worker says of records that it does not have at this moment, which [`Shard::settle_lent`] would forgive.
@@ -216,7 +233,7 @@ impl<H: Host> Shard<H> {
         spoken: &[(Range<Offset>, Verdict)],
     ) -> Result<()> {
         check_spoken(spoken)?;
-        let held = partition.with_lending(share, self.moment(), |lending, wanted, _| {
+        let held = partition.with_lending(share, self.delivery_time(), |lending, wanted, _| {
             spoken.iter().try_for_each(|(range, _)| lending.check_held(member, range, wanted))
         })?;
         held.ok_or_else(|| no_share(share))?
@@ -234,7 +251,7 @@ impl<H: Host> Shard<H> {
         spoken: &[(Range<Offset>, Verdict)],
     ) -> Result<()> {
         check_spoken(spoken)?;
-        let now = self.moment();
+        let now = self.delivery_time();
         let judged = partition
             .with_lending(share, now, |lending, _, rules| lending.judge(member, spoken, rules, now))?;
         let fates = judged.ok_or_else(|| no_share(share))??;
@@ -266,7 +283,7 @@ impl<H: Host> Shard<H> {
     /// As for a read where another one leads.
     pub fn share_counts(&self, partition: &Partition<H>, share: &str) -> Result<Option<(Counts, Offset)>> {
         let start = partition.log_start();
-        let counts = partition.with_lending(share, self.moment(), |lending, wanted, rules| {
+        let counts = partition.with_lending(share, self.delivery_time(), |lending, wanted, rules| {
             (lending.counts(wanted, rules), wanted.start.max(start))
         })?;
         if self.has_share(partition, share) {
@@ -288,6 +305,17 @@ fn check_spoken(spoken: &[(Range<Offset>, Verdict)]) -> Result<()> {
         "a worker says what has become of at most {SHARE_WINDOW_RECORDS} runs of records at once, in the order of their offsets"
     );
     Err(Error::new(Code::InvalidRequest, message))
+}
+
+/// The offsets of the batches from the first one up to the first gap.
+fn contiguous_offsets(runs: &[Bytes]) -> Range<Offset> {
+    let mut batches = runs.iter().flat_map(|run| Batches::new(run));
+    let mut offsets =
+        batches.next().map_or_else(Range::default, |first| first.base_offset()..first.next_offset());
+    while let Some(batch) = batches.next().filter(|batch| batch.base_offset() == offsets.end) {
+        offsets.end = batch.next_offset();
+    }
+    offsets
 }
 
 /// The whole batches that have some of these records.

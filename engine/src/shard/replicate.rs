@@ -28,7 +28,7 @@ impl<H: Host> Shard<H> {
         }
         let bytes = message.payload_bytes();
         // Without room nothing is taken, and the leader sends again: a follower must not grow the journal.
-        if bytes > 0 && !(self.admits(2 * bytes) && self.takes_batches(&message)) {
+        if bytes > 0 && !(self.admits(2 * bytes) && self.takes_batches(group, &message)) {
             return;
         }
         self.with_group(group, |replica| {
@@ -56,7 +56,7 @@ impl<H: Host> Shard<H> {
 
     /// Whether this replica can take a message's batches. What has none, such as a log start that moves, is taken from a full
     /// disk too: it makes room.
-    fn takes_batches(&self, message: &Message) -> bool {
+    fn takes_batches(&self, group: GroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
             tracing::error!(
@@ -66,7 +66,7 @@ impl<H: Host> Shard<H> {
             );
             return false;
         }
-        !self.log.is_full() && !self.closing.get()
+        !self.is_full_for(group) && !self.closing.get()
     }
 
     /// A piece of a group's log did not leave for a replica elsewhere.

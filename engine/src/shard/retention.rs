@@ -101,6 +101,15 @@ impl<H: Host> Shard<H> {
         }
     }
 
+    /// The local clock, or the majority's if the local one is far from it in either direction.
+    pub(super) fn corrected_time(&self) -> UnixMillis {
+        let local = UnixMillis(self.host.wall_ms());
+        let majority = self.retention.policy.borrow().time.for_expiry(self.host.now(), local);
+        majority
+            .filter(|time| time.0.saturating_sub(local.0).saturating_abs() > CLOCK_SKEW_MS_MAX)
+            .unwrap_or(local)
+    }
+
     /// The time by which committed offsets expire, and their retention; `None` if none may expire now.
     pub(crate) fn offsets_expiry(&self) -> Option<(UnixMillis, u64)> {
         let policy = self.retention.policy.borrow();

@@ -2,11 +2,13 @@
 //! given up are found for their dead letters, and a queue's log start follows what is settled.
 
 use super::Shard;
+use crate::groups::Now;
 use crate::oneshot::Taker;
 use crate::partition::{Partition, move_log_start_command};
 use crate::shares::{Fate, Reason};
 use flumen_io::Host;
 use flumen_io::local::Notify;
+use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -54,6 +56,12 @@ pub struct Dead<H: Host> {
 }
 
 impl<H: Host> Shard<H> {
+    /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next leader would hold
+    /// the job back until it expires.
+    pub(super) fn delivery_time(&self) -> Now {
+        Now { mono: self.host.now(), wall: self.corrected_time() }
+    }
+
     pub(super) async fn commit_of(
         &self,
         partition: &Rc<Partition<H>>,
@@ -71,7 +79,7 @@ impl<H: Host> Shard<H> {
         share: &str,
         ended: Option<u64>,
     ) -> Result<Option<Taker<Result<()>>>> {
-        let now = self.moment();
+        let now = self.delivery_time();
         let fates =
             partition.with_lending(share, now, |lending, _, rules| lending.given_up(ended, rules, now))?;
         match fates.filter(|fates| !fates.is_empty()) {
@@ -91,7 +99,12 @@ impl<H: Host> Shard<H> {
             let groups = self.tended.groups.borrow().clone();
             for group in groups {
                 let partition = self.partitions.borrow().get(&group).cloned();
-                if !partition.is_some_and(|partition| self.tend(&partition)) {
+                let mut is_used = false;
+                if let Some(partition) = partition {
+                    partition.measure_deleted(&self.host, self.log.budget()).await;
+                    is_used = self.tend(&partition) || partition.needs_measuring();
+                }
+                if !is_used {
                     self.tended.groups.borrow_mut().remove(&group);
                 }
             }
@@ -101,9 +114,30 @@ impl<H: Host> Shard<H> {
 
     /// Whoever begins to lead looks after what the one before it has left.
     pub(super) fn tend_if_shared(&self, partition: &Partition<H>) {
-        if partition.is_serving() && !partition.share_names().is_empty() {
+        if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
             self.tended.add(partition.group());
         }
+    }
+
+    /// Called before an append; returns whether to refuse it for lack of disk space.
+    pub(super) fn prepare_append(&self, partition: &Partition<H>) -> bool {
+        if partition.needs_measuring() {
+            self.tended.add(partition.group());
+        }
+        self.is_full_for(partition.group())
+    }
+
+    /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of the remaining space:
+    /// until a dead letter is written, no segment after its job can be deleted, so the disk would stay full.
+    pub(super) fn is_full_for(&self, group: GroupId) -> bool {
+        let is_dead_letter_topic = || {
+            let view = self.view.borrow();
+            let name = view
+                .partition(group)
+                .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTERS_BEFORE));
+            name.and_then(|name| view.topic(name)).is_some_and(|queue| self.settings_of(queue).is_queue())
+        };
+        self.log.is_full() && !(self.log.has_margin() && is_dead_letter_topic())
     }
 
     /// Whether it is to be looked after once more.
@@ -111,9 +145,9 @@ impl<H: Host> Shard<H> {
         let mut is_used = false;
         for share in partition.share_names() {
             let gone = self.give_up(partition, &share, None);
-            let state = partition.with_lending(&share, self.moment(), |lending, wanted, _| {
+            let state = partition.with_lending(&share, self.delivery_time(), |lending, wanted, _| {
                 let is_passed = wanted.start < wanted.log_start;
-                (!lending.is_idle(), lending.dead(|_| false).is_some(), is_passed)
+                (!lending.is_idle(), lending.dead(wanted.log_start).is_some(), is_passed)
             });
             let (Ok(_), Ok(Some((has_some, has_dead, is_passed)))) = (gone, state) else { return false };
             is_used |= has_some || is_passed;
@@ -134,14 +168,16 @@ impl<H: Host> Shard<H> {
         is_used || lags
     }
 
-    /// Records that are given up, in turn, but for those of groups and offsets that are put off; waits until there are some. `None`
+    /// Waits for the next records that need dead letters, at or after the offset that `from` returns for their partition. `None`
     /// when the shard ends.
-    pub async fn next_dead(&self, is_put_off: impl Fn(GroupId, Offset) -> bool) -> Option<Dead<H>> {
+    pub async fn next_dead(&self, from: impl Fn(GroupId) -> Offset) -> Option<Dead<H>> {
         while !self.closing.get() {
             let groups = self.tended.groups.borrow().clone();
             let mut partitions =
                 groups.iter().filter_map(|group| self.partitions.borrow().get(group).cloned());
-            if let Some(dead) = partitions.find_map(|partition| self.dead_of(&partition, &is_put_off)) {
+            if let Some(dead) =
+                partitions.find_map(|partition| self.dead_of(&partition, from(partition.group())))
+            {
                 return Some(dead);
             }
             self.tended.died.notified().await;
@@ -149,18 +185,26 @@ impl<H: Host> Shard<H> {
         None
     }
 
-    fn dead_of(
-        &self,
-        partition: &Rc<Partition<H>>,
-        is_put_off: &impl Fn(GroupId, Offset) -> bool,
-    ) -> Option<Dead<H>> {
-        let is_put_off = |first| is_put_off(partition.group(), first);
+    fn dead_of(&self, partition: &Rc<Partition<H>>, from: Offset) -> Option<Dead<H>> {
+        let from = from.max(partition.log_start());
         partition.share_names().into_iter().find_map(|share| {
             let dead =
-                partition.with_lending(&share, self.moment(), |lending, _, _| lending.dead(is_put_off));
+                partition.with_lending(&share, self.delivery_time(), |lending, _, _| lending.dead(from));
             let (range, deliveries, reason) = dead.ok()???;
             Some(Dead { partition: partition.clone(), share, range, deliveries, reason })
         })
+    }
+
+    /// Settles the first records of `dead` if they were deleted, or lost in a repair: there is nothing to write.
+    ///
+    /// # Errors
+    /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::settle_lent`].
+    pub async fn bury_lost(&self, dead: &Dead<H>) -> Result<()> {
+        let first = dead.range.start;
+        match dead.partition.gap_end(first).max(dead.partition.log_start()) {
+            end if end > first => self.bury(dead, end).await,
+            _ => Err(Error::new(Code::ReadFailed, format!("failed to read the record at offset {first}"))),
+        }
     }
 
     /// The dead letters of records are durable up to an offset: now they are settled.

@@ -2,14 +2,20 @@
 #![allow(clippy::unwrap_used)]
 
 mod common;
+#[path = "workers/dead_letters.rs"]
+mod dead_letters;
+#[path = "workers/log_start.rs"]
+mod log_start;
 
 use common::{Asker, MemHost, config, run_node, values_of};
 use flumen_io::Host;
 use flumen_io::mem::MemWorld;
-use flumen_model::{Code, GroupId, Offset, Result};
+use flumen_model::batch::{BatchBuilder, Batches, Compression};
+use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result, UnixMillis};
 use flumen_wire::{
-    CreateTopicRequest, DescribeQueuesRequest, LentRecords, SettleRequest, Settlement, TakeReply,
-    TakeRequest, Verdict,
+    Acks, AlterTopicRequest, CreateTopicRequest, DescribeQueuesRequest, FetchRequest, LentRecords,
+    ProduceRequest, QueueDescription, SettleRequest, Settlement, TakeReply, TakeRequest, TrimRequest,
+    Verdict,
 };
 use std::future::Future;
 use std::rc::Rc;
@@ -81,6 +87,41 @@ impl Worker {
 async fn left(host: &MemHost, (group, shard): (GroupId, u16)) -> Vec<u64> {
     let all = Asker::connect(host, shard).await.read_all(group, 0).await.unwrap();
     all.into_iter().map(|(offset, _)| offset).collect()
+}
+
+async fn stats(host: &MemHost, group: GroupId) -> QueueDescription {
+    let asker = Asker::connect_newest(host, 0).await;
+    asker.ask(&DescribeQueuesRequest { groups: vec![group] }).await.unwrap().queues.remove(0)
+}
+
+fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
+    settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+/// Produces one batch with the given timestamp.
+async fn produce_at(
+    host: &MemHost,
+    (group, shard): (GroupId, u16),
+    time_ms: i64,
+    compression: Compression,
+    values: &[&[u8]],
+) -> Result<()> {
+    let mut batch = BatchBuilder::new(0, compression).unwrap().with_uncompressed_limit(usize::MAX);
+    values.iter().for_each(|value| _ = batch.append(UnixMillis(time_ms), None, Some(value), &[]).unwrap());
+    let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch.finish() };
+    Asker::connect(host, shard).await.ask(&produce).await.map(drop)
+}
+
+#[test]
+fn stats_count_partitions_on_every_shard_of_a_single_node() {
+    on_a_node(&MemWorld::new(), |host| async move {
+        let asker = Asker::connect_newest(&host, 0).await;
+        let settings = pairs(&[("queue", "true")]);
+        asker.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 4, settings }).await.unwrap();
+        let groups = asker.groups("jobs").await;
+        let described = asker.ask(&DescribeQueuesRequest { groups }).await.unwrap();
+        assert_eq!(described.queues.iter().map(|queue| queue.error).collect::<Vec<_>>(), [None; 4]);
+    });
 }
 
 #[test]

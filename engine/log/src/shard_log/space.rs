@@ -18,6 +18,8 @@ use std::rc::Rc;
 pub(super) struct Space<H: Host> {
     /// Users' records are refused.
     full: Cell<bool>,
+    /// While full: the free bytes at the last look, and the most that were seen, capped at `limits.disk_refuse_bytes`.
+    margin: Cell<(u64, u64)>,
     /// The warning was given.
     short: Cell<bool>,
     /// The reserve's file is whole. Nobody has looked before the first [`ShardLog::watch_space`].
@@ -32,6 +34,7 @@ impl<H: Host> Default for Space<H> {
     fn default() -> Space<H> {
         Space {
             full: Cell::new(false),
+            margin: Cell::default(),
             short: Cell::new(false),
             reserve: Cell::new(false),
             wanted: Cell::new(false),
@@ -88,6 +91,13 @@ impl<H: Host> ShardLog<H> {
         self.space.is_full()
     }
 
+    /// Whether a full disk still has half of the space that was left when it began to refuse records. Writes that allow other
+    /// data to be deleted may use that space.
+    pub fn has_margin(&self) -> bool {
+        let (free, most) = self.space.margin.get();
+        free > most / 2 && !self.space.is_starved()
+    }
+
     /// Looks at the free space and applies the watermarks; tries again what found no room. Returns the free bytes.
     /// To be called every second or so, by one task.
     ///
@@ -98,7 +108,8 @@ impl<H: Host> ShardLog<H> {
         self.open_files.recover(self.host.now());
         self.keep_descriptor().await;
         let free = self.free_bytes().await?;
-        if self.space.is_starved() {
+        let was_starved = self.space.is_starved();
+        if was_starved {
             self.release_reserve().await?;
             self.space.wanted.set(false);
             self.space.starved.take().values().for_each(|log| self.queue_spread(log));
@@ -112,6 +123,10 @@ impl<H: Host> ShardLog<H> {
         } else if !self.space.is_starved() {
             self.space.accept(free);
         }
+        let most = self.space.margin.get().1.max(free).min(limits.disk_refuse_bytes);
+        // A quota can end before the filesystem does.
+        let usable = if was_starved { 0 } else { free };
+        self.space.margin.set(if self.is_full() { (usable, most) } else { (0, 0) });
         let short = free < limits.disk_warn_bytes;
         if !self.space.short.replace(short) && short && !self.is_full() {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");

@@ -17,6 +17,8 @@ const AT_ONCE: UnixMillis = UnixMillis(0);
 const ALONE_AFTER: u8 = 2;
 /// So long a record may be held in all, however often that is renewed: it holds up the deletion of all behind it.
 const HELD_MOST: Duration = Duration::from_secs(12 * 3600);
+/// The window moves past at most this many ranges of records whose dead letters are unwritten. Each range is in every checkpoint.
+pub(super) const DEAD_RANGES_MAX: usize = 5_000;
 
 /// A worker, by a number of its own choice.
 #[derive(
@@ -173,20 +175,40 @@ impl Lending {
 
     fn fresh_end(&self, wanted: &Wanted, rules: &Rules) -> Offset {
         let end = self.delayed(wanted, rules).map_or(wanted.end, |(first, _)| first);
-        end.min(wanted.start.max(wanted.log_start).plus(rules.window))
+        end.min(self.window_start().max(wanted.start).max(wanted.log_start).plus(rules.window))
     }
 
-    /// Learns the times of batches, each by its first offset: nothing is lent from the first one on that must wait yet.
+    /// The first record that workers still have to process. A dead letter that cannot be written must not stall them.
+    fn window_start(&self) -> Offset {
+        let mut slots = self.slots.iter().enumerate();
+        let first =
+            slots.find(|(index, (_, slot))| !matches!(slot, Slot::Dead { .. }) || *index == DEAD_RANGES_MAX);
+        first.map_or(self.next, |(_, (range, _))| range.start)
+    }
+
+    /// Moves past offsets that have no record, however many. Returns the fates to commit; none if earlier records have not been
+    /// acquired yet, because the share group was reset in the meantime.
+    pub fn skip_gap(&mut self, gap: Range<Offset>, wanted: &Wanted) -> Vec<(Range<Offset>, Fate)> {
+        if gap.start > self.next.max(wanted.log_start) {
+            return Vec::new();
+        }
+        self.next = self.next.max(gap.end);
+        vec![(gap, Fate::Settled)]
+    }
+
+    /// Learns the times of batches, each with its offsets: nothing is lent from the first one on that must wait yet.
     pub fn note_times(
         &mut self,
-        batches: impl Iterator<Item = (Offset, UnixMillis)>,
+        batches: impl Iterator<Item = (Range<Offset>, UnixMillis)>,
         wanted: &Wanted,
         rules: &Rules,
     ) {
         if rules.delay_ms > 0 {
-            let mut fresh = batches.filter(|(first, _)| *first >= self.next);
+            // The log start can be in the middle of a batch.
+            let next = self.next.max(wanted.log_start);
+            let mut fresh = batches.filter(|(offsets, _)| offsets.end > next);
             let young = fresh.find(|(_, time)| later(*time, rules.delay_ms) > wanted.now.wall);
-            self.young = young.map(|(first, time)| (first.max(wanted.log_start), time)).or(self.young);
+            self.young = young.map(|(offsets, time)| (offsets.start.max(next), time)).or(self.young);
         }
     }
 
@@ -352,11 +374,11 @@ impl Lending {
         self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
 
-    /// The first records that wait for their dead letters, but for those that are put off.
-    pub fn dead(&self, is_put_off: impl Fn(Offset) -> bool) -> Option<(Range<Offset>, u8, Reason)> {
+    /// The first records at or after `from` that wait for their dead letters.
+    pub fn dead(&self, from: Offset) -> Option<(Range<Offset>, u8, Reason)> {
         self.slots.iter().find_map(|(range, slot)| match slot {
-            Slot::Dead { deliveries, reason } if !is_put_off(range.start) => {
-                Some((range.clone(), *deliveries, *reason))
+            Slot::Dead { deliveries, reason } if range.end > from => {
+                Some((range.start.max(from)..range.end, *deliveries, *reason))
             }
             _ => None,
         })
@@ -380,7 +402,7 @@ impl Lending {
                 Slot::Lent { .. } | Slot::Leaving(_) => &mut counts.lent,
                 Slot::Dead { .. } => &mut counts.dead,
             };
-            *place += range.end.0 - range.start.0;
+            *place += range.end.0.saturating_sub(range.start.max(wanted.log_start).0);
         }
         counts
     }

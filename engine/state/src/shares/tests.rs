@@ -268,7 +268,7 @@ fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() 
     let fates = game.lending.judge(Member(1), &[(run(0, 1), Verdict::Release(None))], &RULES, at(game.ms));
     game.propose(fates.unwrap());
     game.commit(true);
-    assert_eq!(game.lending.dead(|_| false), Some((run(0, 1), 3, Reason::UsedUp)));
+    assert_eq!(game.lending.dead(Offset(0)), Some((run(0, 1), 3, Reason::UsedUp)));
     assert_eq!(game.ledger().start(), Offset(0), "it stays until its letter is written");
 }
 

@@ -2,72 +2,112 @@
 //! is gone from its queue once the letter is durable, and not before: a crash between the two writes it twice.
 
 use super::Desk;
-use crate::request::{Append, CreateTopic};
+use crate::request::{AlterTopic, Append, CreateTopic};
 use crate::router::Router;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::Reason;
 use flumen_engine::{Acks, Dead};
 use flumen_io::{Host, Mono};
-use flumen_model::batch::{BatchBuilder, Batches, Compression};
-use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, ORDINARY_BATCH_BYTES_MAX};
-use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
+use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
+use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
+use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicSettings};
 use flumen_model::records::{self, Record};
 use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What cannot be written now is tried again after this long: until then it holds up the deletion of what lies behind it.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The wait after a failure that affects all dead letters of a partition, such as a leader election.
+const RETRY_PARTITION_AFTER: Duration = Duration::from_secs(1);
+/// The wait after a failure of one record, which usually needs an operator.
+const RETRY_RECORD_AFTER: Duration = Duration::from_secs(15);
+/// The largest batch after decompression: what the native client can open.
+const UNCOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 /// How often it is looked whether this node knows the topic that was just made.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// How long it may take to hear of it.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
+/// The dead-letter topic of a queue.
+struct DeadLetterTopic {
+    /// Its first partition.
+    partition: GroupId,
+    /// Including the node's defaults.
+    settings: TopicSettings,
+}
+
+/// A failure to write a dead letter.
+struct WriteFailure {
+    error: Error,
+    /// The next offset to try, if the cause is specific to the records before it.
+    resume_at: Option<Offset>,
+}
+
+impl WriteFailure {
+    fn before(next: Offset, error: Error) -> WriteFailure {
+        let is_specific =
+            matches!(error.code, Code::BatchTooLarge | Code::InvalidBatch | Code::InvalidTimestamp);
+        WriteFailure { error, resume_at: is_specific.then_some(next) }
+    }
+}
+
+impl From<Error> for WriteFailure {
+    fn from(error: Error) -> WriteFailure {
+        WriteFailure { error, resume_at: None }
+    }
+}
+
 impl<H: Host> Desk<H> {
     /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
     pub(crate) async fn run_letters(self: Rc<Self>) {
-        // One that cannot be written must not keep the others waiting.
-        let mut put_off: BTreeMap<(GroupId, Offset), Mono> = BTreeMap::new();
+        // For each partition with a failure: records below the offset are skipped until the time.
+        let mut skipped: BTreeMap<GroupId, (Offset, Mono)> = BTreeMap::new();
         let host = self.shard.host();
-        while let Some(dead) =
-            self.shard.next_dead(|group, first| is_put_off(&put_off, group, first, host.now())).await
-        {
-            put_off.retain(|_, until| *until > host.now());
-            if let Err(error) = self.write_letters(&dead).await {
-                let offset = dead.range.start.0;
-                tracing::warn!(queue = %dead.share, offset, %error, "a dead letter cannot be written yet");
-                put_off.insert((dead.partition.group(), dead.range.start), host.now().plus(AGAIN));
+        loop {
+            let current = |group| skipped.get(&group).filter(|(_, until)| *until > host.now());
+            let from = |group| current(group).map_or(Offset(0), |(from, _)| *from);
+            let Some(dead) = self.shard.next_dead(from).await else { return };
+            skipped.retain(|_, (_, until)| *until > host.now());
+            if let Err(WriteFailure { error, resume_at }) = self.write_letters(&dead).await {
+                tracing::warn!(queue = %dead.share, partition = dead.partition.number().0, from = dead.range.start.0, %error,
+                    "failed to write a dead letter; the job stays in its queue and the write is retried");
+                let (from, wait) = match resume_at {
+                    Some(offset) => (offset, RETRY_RECORD_AFTER),
+                    None => (Offset(u64::MAX), RETRY_PARTITION_AFTER),
+                };
+                skipped.insert(dead.partition.group(), (from, host.now().plus(wait)));
             }
+            host.yield_now().await;
         }
     }
 
-    async fn write_letters(&self, dead: &Dead<H>) -> Result<()> {
+    async fn write_letters(&self, dead: &Dead<H>) -> std::result::Result<(), WriteFailure> {
         let router = self.router()?;
         let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
-        let gone = || Error::new(Code::ReadFailed, "the record is not there any more");
-        let batch = runs.first().and_then(|run| Batches::new(run).next()).ok_or_else(gone)?;
-        let mut scratch = Vec::new();
-        let records = records::open(&batch, &mut scratch, BATCH_BYTES_HARD_MAX)?;
-        let group = self.letters_of(&router, &dead.share).await?;
+        let Some(batch) = runs.first().and_then(|run| Batches::new(run).next()) else {
+            return Ok(self.shard.bury_lost(dead).await?);
+        };
         let end = dead.range.end.min(batch.next_offset());
+        let topic = self.dead_letter_topic(&router, dead).await?;
+        let mut scratch = Vec::new();
+        let unreadable = |error| WriteFailure { error, resume_at: Some(end) };
+        let records = records::open(&batch, &mut scratch, UNCOMPRESSED_BYTES_MAX).map_err(unreadable)?;
         let (mut written_to, mut failed) = (dead.range.start, None);
         for record in records {
-            let record = record?;
-            if record.offset >= end {
-                break;
-            }
-            if record.offset >= dead.range.start {
-                let sent = match letter(dead, &record) {
-                    Ok(letter) => self.send_letter(&router, group, letter).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = sent {
-                    failed = Some(error);
+            let record = match record {
+                Ok(record) if record.offset >= end => break,
+                Ok(record) if record.offset < dead.range.start => continue,
+                Ok(record) => record,
+                Err(error) => {
+                    failed = Some(unreadable(error));
                     break;
                 }
-                written_to = record.offset.plus(1);
+            };
+            if let Err(error) = self.write_letter(&router, &topic, dead, &batch, &record).await {
+                failed = Some(WriteFailure::before(record.offset.plus(1), error));
+                break;
             }
+            written_to = record.offset.plus(1);
         }
         // What is written is not written again, and no letter is owed for offsets that a repair has left without records.
         let written_to = if failed.is_none() { end } else { written_to };
@@ -77,39 +117,85 @@ impl<H: Host> Desk<H> {
         failed.map_or(Ok(()), Err)
     }
 
-    async fn send_letter(&self, router: &Rc<Router<H>>, group: GroupId, batch: Bytes) -> Result<()> {
+    async fn write_letter(
+        &self,
+        router: &Rc<Router<H>>,
+        topic: &DeadLetterTopic,
+        dead: &Dead<H>,
+        batch: &BatchView<'_>,
+        record: &Record<'_>,
+    ) -> Result<()> {
+        let time = timestamp_for(&topic.settings, record.timestamp, self.shard.timestamp());
+        let bytes_max = topic.settings.batch_bytes_max(self.shard.limits());
+        let plain = BatchBuilder::new(bytes_max.min(ORDINARY_BATCH_BYTES_MAX), Compression::None)?;
+        let letter = match letter(dead, record, time, plain) {
+            // The job's consumers can decompress its codec.
+            Err(error) if error.code == Code::BatchTooLarge => {
+                let builder = BatchBuilder::new(0, batch.compression())?;
+                letter(dead, record, time, builder.with_uncompressed_limit(2 * UNCOMPRESSED_BYTES_MAX))?
+            }
+            letter => letter?,
+        };
+        if letter.len() > bytes_max {
+            let message = format!(
+                "the dead letter of offset {} has {} bytes, over the limit of {bytes_max}: raise max.message.bytes of \
+                 {DEAD_LETTERS_BEFORE}{}",
+                record.offset,
+                letter.len(),
+                dead.share
+            );
+            return Err(Error::new(Code::BatchTooLarge, message));
+        }
         let nobody = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
-        let (node, shard) = router.place_of(&self.shard.view(), group).ok_or_else(nobody)?;
-        let batches = vec![(group, BytesMut::from(&batch[..]))];
+        let (node, shard) = router.place_of(&self.shard.view(), topic.partition).ok_or_else(nobody)?;
+        let batches = vec![(topic.partition, BytesMut::from(letter))];
         let done = router.ask_at(node, shard, Append { batches, acks: Acks::Quorum }).await?;
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())
     }
 
-    /// The partition for a queue's dead letters; made when it is not there.
-    async fn letters_of(&self, router: &Rc<Router<H>>, queue: &str) -> Result<GroupId> {
-        let name = format!("{DEAD_LETTERS_BEFORE}{queue}");
-        let known = || self.shard.view().topic(&name).map(|topic| topic.partitions[0].group);
-        if let Some(group) = known() {
-            return Ok(group);
+    /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the node's defaults:
+    /// those would delete dead letters that no operator has seen.
+    async fn dead_letter_topic(&self, router: &Rc<Router<H>>, dead: &Dead<H>) -> Result<DeadLetterTopic> {
+        let name = format!("{DEAD_LETTERS_BEFORE}{}", dead.share);
+        let bytes_max = dead.partition.settings().batch_bytes_max(self.shard.limits());
+        let bytes_max = bytes_max.max(ORDINARY_BATCH_BYTES_MAX).to_string();
+        let presets = [("retention.ms", "-1"), ("retention.bytes", "-1"), ("max.message.bytes", &bytes_max)];
+        let missing = |settings: &TopicSettings| -> Vec<(String, String)> {
+            let unset = presets.iter().filter(|(key, _)| settings.pairs().all(|(set, _)| set != *key));
+            unset.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+        };
+        let known = || self.shard.view().topic(&name).cloned();
+        if known().is_none() {
+            let settings = missing(&TopicSettings::default());
+            let create =
+                CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: false };
+            match router.ask_controller(create).await {
+                Err(error) if error.code != Code::TopicExists => return Err(error),
+                _ => {}
+            }
         }
-        // They are there for people, who come when they come.
-        let largest = ORDINARY_BATCH_BYTES_MAX.to_string();
-        let settings = [("retention.ms", "-1"), ("max.message.bytes", &largest)];
-        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
-        let create =
-            CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: false };
-        match router.ask_controller(create).await {
-            Err(error) if error.code != Code::TopicExists => return Err(error),
-            _ => {}
+        let unset = missing(&self.wait_for_metadata(&name, known).await?.settings);
+        if !unset.is_empty() {
+            tracing::info!(topic = name, settings = ?unset, "applying the presets of a dead-letter topic");
+            let changes = unset.into_iter().map(|(key, value)| (key, Change::Set(value))).collect();
+            router
+                .ask_controller(AlterTopic { name: name.clone(), changes, replace: false, rehearse: false })
+                .await?;
         }
+        let complete = || known().filter(|topic| missing(&topic.settings).is_empty());
+        let topic = self.wait_for_metadata(&name, complete).await?;
+        Ok(DeadLetterTopic { partition: topic.partitions[0].group, settings: self.shard.settings_of(&topic) })
+    }
+
+    async fn wait_for_metadata<T>(&self, topic: &str, find: impl Fn() -> Option<T>) -> Result<T> {
         let host = self.shard.host();
         let until = host.now().plus(HEARD_WITHIN);
         loop {
-            match known() {
-                Some(group) => return Ok(group),
+            match find() {
+                Some(found) => return Ok(found),
                 None if host.now() < until => host.sleep(LOOK_EVERY).await,
                 None => {
-                    let message = format!("this node has not heard of the topic {name} yet");
+                    let message = format!("this node has not received the metadata of topic {topic} yet");
                     return Err(Error::new(Code::NotReady, message));
                 }
             }
@@ -117,12 +203,21 @@ impl<H: Host> Desk<H> {
     }
 }
 
-fn is_put_off(put_off: &BTreeMap<(GroupId, Offset), Mono>, group: GroupId, first: Offset, now: Mono) -> bool {
-    put_off.get(&(group, first)).is_some_and(|until| *until > now)
+/// A dead letter keeps its job's timestamp, unless the topic would expire it early or refuse it for that. Even then it is never
+/// older than the job, in case this node's clock is behind.
+fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> UnixMillis {
+    let job = UnixMillis(job.0.max(0));
+    let is_too_old = now.0.abs_diff(job.0) > settings.timestamp_before_ms_max() / 2;
+    if settings.retention_ms().is_some() || is_too_old { job.max(now) } else { job }
 }
 
 /// The record as it was, behind headers in Kafka's words.
-fn letter<H: Host>(dead: &Dead<H>, record: &Record<'_>) -> Result<Bytes> {
+fn letter<H: Host>(
+    dead: &Dead<H>,
+    record: &Record<'_>,
+    time: UnixMillis,
+    mut builder: BatchBuilder,
+) -> Result<Bytes> {
     let message = match dead.reason {
         Reason::Rejected => "a worker has rejected it",
         Reason::UsedUp => "it was delivered as often as the queue allows",
@@ -140,8 +235,10 @@ fn letter<H: Host>(dead: &Dead<H>, record: &Record<'_>) -> Result<Bytes> {
     let mut headers: Vec<(&[u8], Option<&[u8]>)> =
         record.headers.map(|header| (header.key, header.value)).collect();
     headers.extend(said.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))));
-    let mut builder = BatchBuilder::new(BATCH_BYTES_HARD_MAX, Compression::None)?;
-    let time = UnixMillis(record.timestamp.0.max(0));
+    let original_time = record.timestamp.0.to_string();
+    if time > record.timestamp.max(UnixMillis(0)) {
+        headers.push((b"__dlq.errors.timestamp", Some(original_time.as_bytes())));
+    }
     builder.append(time, record.key, record.value, &headers)?;
     Ok(builder.finish())
 }

@@ -85,6 +85,11 @@ impl Nodes {
         (process, seen)
     }
 
+    /// A node's disk and clock.
+    pub fn world(&self, node: usize) -> flumen_io::mem::MemWorld {
+        self.machines[node].world().clone()
+    }
+
     /// As `kill -9`.
     pub fn kill(&self, node: usize) {
         self.lives.borrow()[node].0.kill();

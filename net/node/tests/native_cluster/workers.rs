@@ -4,7 +4,7 @@ use crate::common::{Asker, values_of};
 use crate::insist;
 use crate::nodes::{Nodes, on_three};
 use flumen_io::Host;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Code, GroupId, Offset};
 use flumen_wire::{
     Acks, CreateTopicRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement, TakeRequest,
     Verdict,
@@ -72,4 +72,60 @@ fn what_was_accepted_never_comes_again_and_what_was_lent_does_when_a_leader_dies
             assert!(insist(&nodes, &asker, &take(group, 9)).await.unwrap().lent.is_empty());
         });
     }
+}
+
+#[test]
+fn dead_letters_are_replicated_on_full_disks_until_half_of_the_free_space_is_used() {
+    on_three(1, |nodes| async move {
+        let settings = vec![("queue".to_owned(), "true".to_owned())];
+        let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
+        insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+        let (_, asker, group) = leader(&nodes, &[0, 1, 2]).await;
+        let produce = ProduceRequest { group, acks: Acks::Quorum, batch: crate::common::batch(&["a", "b"]) };
+        insist(&nodes, &asker, &produce).await.unwrap();
+        for (offset, free) in [(0, 1 << 20), (1, 1 << 18)] {
+            (0..3).for_each(|node| nodes.world(node).set_free_space(Some(free)));
+            nodes.host.sleep(Duration::from_secs(10)).await;
+            // A client of the first protocol version is served by any node.
+            let (any, _) = nodes.home(0, "jobs").await;
+            assert_eq!(any.ask(&produce).await.unwrap_err().code, Code::DiskFull);
+            let (first, end) = (Offset(offset), Offset(offset + 1));
+            let settlements = vec![Settlement { first, end, verdict: Verdict::Reject }];
+            let reject = SettleRequest { group, worker: 1, settlements };
+            for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
+                let asker = Asker::connect_newest_to(&nodes.host, nodes.native(node), shard).await;
+                if asker.ask(&take(group, 1)).await.is_ok() {
+                    asker.ask(&reject).await.unwrap();
+                }
+            }
+            nodes.host.sleep(Duration::from_secs(10)).await;
+            let (asker, letters) = nodes.home(0, "dlq.jobs").await;
+            assert_eq!(asker.read_all(letters, 0).await.unwrap(), [(0, "a".to_owned())]);
+        }
+        let (asker, _) = nodes.home(0, "jobs").await;
+        assert_eq!(asker.read_all(group, 1).await.unwrap(), [(1, "b".to_owned())]);
+    });
+}
+
+#[test]
+fn a_leader_whose_clock_is_ahead_does_not_postpone_a_retry_for_its_successor() {
+    on_three(1, |nodes| async move {
+        let settings = vec![("queue".to_owned(), "true".to_owned())];
+        let create = CreateTopicRequest { name: "jobs".into(), partitions: 1, settings };
+        insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
+        let (ahead, asker, group) = leader(&nodes, &[0, 1, 2]).await;
+        let produce = ProduceRequest { group, acks: Acks::Quorum, batch: crate::common::batch(&["job"]) };
+        insist(&nodes, &asker, &produce).await.unwrap();
+        nodes.world(ahead).set_wall_clock(8 * 86_400_000, 0);
+        nodes.host.sleep(Duration::from_secs(6)).await;
+        insist(&nodes, &asker, &take(group, 1)).await.unwrap();
+        let settlements =
+            vec![Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(Some(500)) }];
+        insist(&nodes, &asker, &SettleRequest { group, worker: 1, settlements }).await.unwrap();
+        nodes.kill(ahead);
+
+        let alive: Vec<usize> = (0..3).filter(|node| *node != ahead).collect();
+        let (_, asker, _) = leader(&nodes, &alive).await;
+        assert_eq!(insist(&nodes, &asker, &take(group, 1)).await.unwrap().lent.len(), 1);
+    });
 }
