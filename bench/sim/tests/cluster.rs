@@ -63,6 +63,11 @@ fn what_a_deposed_leader_took_is_acked_by_nobody() {
 }
 
 #[test]
+fn a_deposed_leader_that_gets_little_cpu_serves_nothing_stale() {
+    holds("starved");
+}
+
+#[test]
 fn leaders_that_come_and_go_quickly_leave_one_history() {
     holds("quick-leaders");
 }

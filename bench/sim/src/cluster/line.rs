@@ -32,6 +32,8 @@ const SMALL_BYTES: u64 = 400;
 const LARGE_BYTES: u64 = 100_000;
 /// A repeat of what the node has forgotten the offset of.
 const REPEATED: i16 = 46;
+/// The error codes that promise a producer that its batch was not written.
+const NOT_WRITTEN: [i16; 5] = [3, 6, 19, 45, 56];
 
 /// How far a producer is, for whoever waits for it.
 #[derive(Default)]
@@ -65,6 +67,8 @@ struct Parcel {
     batch: Bytes,
     sequence: i32,
     tries: u32,
+    /// The tries that were refused with one of [`NOT_WRITTEN`].
+    not_written: u32,
     since: u64,
 }
 
@@ -174,6 +178,7 @@ impl Line {
             node: self.guide.node(),
             since: parcel.since,
             is_first: parcel.tries == 1,
+            is_first_write: parcel.tries - parcel.not_written == 1,
         });
     }
 
@@ -181,6 +186,9 @@ impl Line {
         self.scene.count(&format!("batches refused: {code}"), 1);
         let node = self.guide.node() + 1;
         self.refused(&format!("node {node}: code {code} {why}"));
+        if let Some(parcel) = self.open.iter_mut().find(|parcel| parcel.sequence == sequence) {
+            parcel.not_written += u32::from(NOT_WRITTEN.contains(&code));
+        }
         let is_next = self.open.front().is_some_and(|parcel| parcel.sequence == sequence);
         if code == Code::OutOfOrderSequence.kafka() && is_next {
             // Everything before it is acked: a node that does not know that has lost it, or will take batches twice.
@@ -218,7 +226,7 @@ impl Line {
             ids.push(id);
         }
         self.next_sequence += count as i32;
-        Parcel { ids, batch: builder.finish(), sequence, tries: 0, since: now }
+        Parcel { ids, batch: builder.finish(), sequence, tries: 0, not_written: 0, since: now }
     }
 
     async fn has_identity(&mut self) -> bool {

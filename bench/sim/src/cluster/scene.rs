@@ -64,6 +64,8 @@ pub(super) struct Acked {
     pub(super) since: u64,
     /// It was sent once, so that this node has taken it itself.
     pub(super) is_first: bool,
+    /// All earlier tries were refused as not written. If that was true, the batch bears a term of this node.
+    pub(super) is_first_write: bool,
 }
 
 /// A run under way.
@@ -302,15 +304,15 @@ impl Scene {
             let offset = acked.base.map(|base| base + place);
             self.book.oracle.borrow_mut().acked(*id, TOPIC, acked.part, offset, now);
         }
+        if let Some(base) = acked.base.filter(|_| acked.is_first_write) {
+            self.book.terms.borrow_mut().acked(self.key(acked.part), base, acked.node);
+        }
         if !(acked.is_first || self.is_fresh(acked)) {
             return;
         }
         self.judge_disks(acked);
         if !acked.is_first {
             return;
-        }
-        if let Some(base) = acked.base {
-            self.book.terms.borrow_mut().acked(self.key(acked.part), base, acked.node);
         }
         let gone = self.sites.iter().filter(|site| site.was_silent_for(ANSWERS_NO_MORE, acked.since)).count();
         if self.plan.nodes - gone < self.plan.replicas_min as usize {

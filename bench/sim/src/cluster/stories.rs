@@ -23,7 +23,7 @@ pub(super) const fn story(
 }
 
 /// All of them.
-pub(super) const STORIES: [ClusterScenario; 20] = [
+pub(super) const STORIES: [ClusterScenario; 21] = [
     story(
         "deposed",
         "A leader that others do not hear goes on taking batches; what it took is cut off later, and it may lead again.",
@@ -43,6 +43,17 @@ pub(super) const STORIES: [ClusterScenario; 20] = [
             (plan.partitions, plan.producers, plan.cores) = (1, 1, 1);
             (plan.are_restless, plan.has_operator, plan.members) = (true, false, 0);
             in_turn(chance, plan, Whom::Coordinator);
+        },
+    ),
+    story(
+        "starved",
+        "A deposed leader gets so little CPU that its timers run slow, and clients still read from it.",
+        &[Kind::Starve],
+        |chance, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
+            (plan.are_restless, plan.has_operator, plan.members) = (true, false, 0);
+            plan.troubles.truncate(1);
+            whoever_leads(chance, plan, (4_000, 5_000));
         },
     ),
     story(

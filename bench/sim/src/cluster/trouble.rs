@@ -29,6 +29,8 @@ pub enum Kind {
     Stop,
     /// It stands still.
     Pause,
+    /// It reaches clients and no other node, and runs only for moments between short pauses.
+    Starve,
     /// Its machine loses its power.
     Power,
     /// The same, soon after a certain change of its disk.
@@ -66,7 +68,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All that leave nothing broken behind.
+    /// Those that mixed scenarios draw from. None leaves anything broken behind.
     pub const ALL: [Kind; 18] = [
         Kind::Kill,
         Kind::KillAtChange,
@@ -164,6 +166,7 @@ impl Trouble {
             }
             Kind::Isolate
             | Kind::Alone
+            | Kind::Starve
             | Kind::Deaf
             | Kind::Mute
             | Kind::Cut
@@ -188,6 +191,11 @@ impl Trouble {
                 scene.host.sleep(lasts).await;
                 others().for_each(|one| scene.cluster.set_links(machine, one, scene.link()));
             }
+            Kind::Starve => {
+                others().for_each(|one| scene.cluster.set_links(machine, one, Link::CUT));
+                self.starve(scene, &scene.sites[at]).await;
+                others().for_each(|one| scene.cluster.set_links(machine, one, scene.link()));
+            }
             Kind::Deaf => {
                 others().for_each(|one| scene.cluster.set_link(one, machine, Link::CUT));
                 scene.host.sleep(lasts).await;
@@ -208,6 +216,17 @@ impl Trouble {
             }
             Kind::Reset => scene.cluster.reset_connections(machine, peer),
             _ => unreachable!("{:?} is no trouble of links", self.kind),
+        }
+    }
+
+    /// Pauses of 100 to 300 ms: each too short to count as a standstill.
+    async fn starve(&self, scene: &Scene, site: &Site) {
+        let (process, until) = (site.process(), scene.host.now().plus(self.lasts));
+        while scene.host.now() < until {
+            process.pause();
+            scene.host.sleep(Duration::from_millis(100 + u64::from(self.degree) / 5)).await;
+            process.resume();
+            scene.host.sleep(Duration::from_millis(10)).await;
         }
     }
 
@@ -280,6 +299,7 @@ impl fmt::Display for Told<'_> {
             Kind::KillAtChange => write!(f, "node {at} will be killed {}, for {lasts:?}", aim()),
             Kind::Stop => write!(f, "node {at} is told to end, for {lasts:?}"),
             Kind::Pause => write!(f, "node {at} stands still for {lasts:?}"),
+            Kind::Starve => write!(f, "node {at} reaches no other node and gets little CPU for {lasts:?}"),
             Kind::Power => write!(f, "node {at} loses its power, for {lasts:?}"),
             Kind::PowerAtChange => write!(f, "node {at} will lose its power {}, for {lasts:?}", aim()),
             Kind::Blackout => write!(f, "all nodes lose their power, for {lasts:?}"),
