@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
 use crate::{Coded, code_on};
-use flumen_cores::{EpochEnds, OffsetsByTime};
+use flumen_cores::{EpochEnds, EpochsAt, OffsetsByTime};
 use flumen_io::Host;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
@@ -23,6 +23,8 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// The end of what is stored elsewhere (KIP-1005): nothing.
 const LATEST_TIERED: i64 = -5;
+/// The version from which an offset carries its leader epoch.
+const EPOCHS_FROM: i16 = 4;
 /// The version from which clients know that a leader may have no end yet.
 const ENDLESS_FROM: i16 = 5;
 /// How often one request may name a partition. Each lookup may read from disk; Kafka refuses the second one.
@@ -62,7 +64,7 @@ impl<H: Host> Connection<H> {
                     Ok((shard, group)) => {
                         let known = known_epoch(part.current_leader_epoch);
                         asked.push((shard, (group, known, here(part.timestamp))));
-                        times.push(part.timestamp);
+                        times.push((part.timestamp, shard, group));
                     }
                     Err(code) => answer.error_code = code,
                 }
@@ -72,15 +74,20 @@ impl<H: Host> Connection<H> {
                 .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
         }
         let mut found = times.into_iter().zip(self.ask_owners(asked, OffsetsByTime).await);
+        let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if part.error_code != codes::NONE {
                 continue;
             }
             match found.next().expect("every known partition was asked for") {
-                (LATEST_TIERED, Ok(_)) => {}
-                (_, Ok((offset, timestamp))) => {
+                ((LATEST_TIERED, ..), Ok(_)) => {}
+                ((_, shard, group), Ok((offset, timestamp))) => {
                     part.offset = offset.map_or(-1, |offset| signed(offset.0));
                     part.timestamp = timestamp.0;
+                    if let Some(offset) = offset.filter(|_| version >= EPOCHS_FROM) {
+                        offsets.push((shard, (group, offset)));
+                        epochs.push(&mut part.leader_epoch);
+                    }
                 }
                 (_, Err(error)) => {
                     part.error_code = match code_on(Api::ListOffsets, &error) {
@@ -89,6 +96,10 @@ impl<H: Host> Connection<H> {
                     }
                 }
             }
+        }
+        for (epoch, found) in epochs.into_iter().zip(self.ask_owners(offsets, EpochsAt).await) {
+            // The offset is valid without an epoch too.
+            *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
         }
         ListOffsetsResponse::default().with_topics(topics)
     }
