@@ -124,7 +124,7 @@ fn a_lease_ends_before_an_election_can_start_however_the_time_passes() {
     ring.elect_this(1);
     ring.run(10);
     assert!(ring.driver(1).has_lease() && !ring.driver(2).has_lease());
-    (0..3).for_each(|_| ring.driver(1).miss_ticks(2));
+    (0..3).for_each(|_| ring.driver(1).miss_ticks(3));
     assert!(!ring.driver(1).has_lease());
     ring.run(10);
     assert!(ring.driver(1).has_lease());
