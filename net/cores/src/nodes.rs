@@ -310,6 +310,8 @@ fn may_repeat(request: &AnyRequest) -> bool {
                 | Ask::DescribeConsumerGroups(_)
                 | Ask::DescribeShareGroups(_)
                 | Ask::AlterShareGroup(_)
+                | Ask::ListGroupSettings(_)
+                | Ask::AlterGroupSettings(_)
         ),
         _ => false,
     }
@@ -317,7 +319,7 @@ fn may_repeat(request: &AnyRequest) -> bool {
 
 /// Whether it must not be done long after it was asked for: its client may be gone, and have committed newer offsets elsewhere.
 fn is_for_now(request: &AnyRequest) -> bool {
-    matches!(request, AnyRequest::Groups(Ask::CommitOffsets(_)))
+    matches!(request, AnyRequest::Groups(Ask::CommitOffsets(_) | Ask::ClearOffsets(_)))
 }
 
 fn no_leader() -> Error {
