@@ -168,7 +168,7 @@ pub static SETTINGS: [Setting; SETTING_COUNT] = [
     },
     Setting {
         key: "durability",
-        about: "When an append is acked: on a majority's stable storage, or in a majority's memory.",
+        about: "When an append is acked: on a majority's stable storage, or in memory. Only a partition with one replica acks from memory.",
         has_effect: true,
         number: 8,
         values: Values::OneOf(&["quorum-durable", "quorum-memory"]),
