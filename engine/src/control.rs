@@ -131,6 +131,8 @@ pub struct Control<H: Host> {
     producers: Cell<(i64, i64)>,
     readers: features::Readers,
     retention: RefCell<Option<RetentionCoordinator>>,
+    /// Notified when another node announces new defaults.
+    pub defaults_changed: Notify,
 }
 
 impl<H: Host> Control<H> {
@@ -154,6 +156,7 @@ impl<H: Host> Control<H> {
             producers: Cell::new((0, 0)),
             readers: features::Readers::default(),
             retention: RefCell::default(),
+            defaults_changed: Notify::new(),
         }
     }
 

@@ -98,6 +98,11 @@ impl RetentionCoordinator {
         }
     }
 
+    /// Changes whenever the known announcements do.
+    pub fn digest(&self) -> u32 {
+        self.announcements.digest()
+    }
+
     /// Handles another node's request.
     pub fn respond(&mut self, request: DefaultsRequest, time: UnixMillis) -> DefaultsResponse {
         self.older_releases.remove(&request.announcement.node);

@@ -8,7 +8,7 @@ use crate::word::{Lines, Word};
 use flumen_cores::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
-use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator, RetentionPolicy};
+use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};
 use flumen_io::Host;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
@@ -67,16 +67,37 @@ impl<H: Host> RetentionTask<H> {
 
     /// Runs until the node stops. The metadata must be known.
     pub(crate) async fn run(mut self) {
+        let shard = self.shard.clone();
+        let (host, control) = (shard.host(), shard.control().expect("shard 0 has the control groups"));
         while !self.common.handle.is_stopped() {
-            let policy = self.exchange().await;
-            let interval = if policy.time == ClusterTime::Unknown { RETRY_EVERY } else { EXCHANGE_EVERY };
-            self.log_changes(&policy);
-            self.store().await;
-            for core in 0..self.common.cores {
-                self.lines.say(core, Word::Retention(Box::new(policy.clone())));
+            self.exchange().await;
+            let has_majority = self.publish().await != ClusterTime::Unknown;
+            self.log_missing_majority(has_majority);
+            let due = host.now().plus(if has_majority { EXCHANGE_EVERY } else { RETRY_EVERY });
+            // A node that restarts with a longer retention must not wait for this node's next round.
+            while timeout(host, due.since(host.now()), control.defaults_changed.notified()).await.is_ok() {
+                self.publish().await;
             }
-            self.shard.host().sleep(interval).await;
         }
+    }
+
+    /// Computes the policy, sends it to the shards and stores its inputs.
+    async fn publish(&mut self) -> ClusterTime {
+        let (host, members, next) = (self.shard.host(), self.members(), self.shard.view().next_group());
+        let policy = self
+            .with(|coordinator| coordinator.update(&members, next, host.now(), UnixMillis(host.wall_ms())));
+        for core in 0..self.common.cores {
+            self.lines.say(core, Word::Retention(Box::new(policy.clone())));
+        }
+        self.log_differences();
+        self.store().await;
+        policy.time
+    }
+
+    fn members(&self) -> BTreeSet<NodeId> {
+        let view = self.shard.view();
+        let members = view.nodes().iter().filter(|node| view.is_cluster() && node.state != NodeState::Lost);
+        members.map(|node| node.id).collect()
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut RetentionCoordinator) -> T) -> T {
@@ -84,10 +105,8 @@ impl<H: Host> RetentionTask<H> {
         control.expect("it was set when the task was loaded")
     }
 
-    async fn exchange(&self) -> RetentionPolicy {
-        let (host, view) = (self.shard.host(), self.shard.view());
-        let members = view.nodes().iter().filter(|node| view.is_cluster() && node.state != NodeState::Lost);
-        let members: BTreeSet<_> = members.map(|node| node.id).collect();
+    async fn exchange(&self) {
+        let (host, members) = (self.shard.host(), self.members());
         let request = self.with(|coordinator| coordinator.request());
         let send = |&node: &NodeId| {
             let (host, response) = (host.clone(), self.router.ask_at(node, CONTROLLER, request.clone()));
@@ -111,10 +130,6 @@ impl<H: Host> RetentionTask<H> {
                 _ => {}
             }
         }
-        let next_partition = self.shard.view().next_group();
-        self.with(|coordinator| {
-            coordinator.update(&members, next_partition, host.now(), UnixMillis(host.wall_ms()))
-        })
     }
 
     /// A failed write is retried in the next round. Until then a restart falls back on the previous file.
@@ -132,7 +147,7 @@ impl<H: Host> RetentionTask<H> {
         }
     }
 
-    fn log_changes(&mut self, policy: &RetentionPolicy) {
+    fn log_differences(&mut self) {
         let mismatches = self.with(|coordinator| coordinator.mismatches());
         for mismatch in mismatches.iter().filter(|mismatch| !self.logged_mismatches.contains(mismatch)) {
             tracing::warn!(
@@ -155,11 +170,11 @@ impl<H: Host> RetentionTask<H> {
             );
         }
         self.logged_skews = skews.into_keys().collect();
+    }
 
-        self.rounds_without_majority = match policy.time {
-            ClusterTime::Unknown => self.rounds_without_majority.saturating_add(1),
-            _ => 0,
-        };
+    fn log_missing_majority(&mut self, has_majority: bool) {
+        self.rounds_without_majority =
+            if has_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
         if self.rounds_without_majority == ROUNDS_BEFORE_WARNING {
             tracing::warn!(
                 "deletion by age is paused because it needs the clocks of a majority of the nodes; start the offline nodes, or \

@@ -12,7 +12,14 @@ impl<H: Host> Desk<H> {
         request: DefaultsRequest,
     ) -> Result<DefaultsResponse> {
         let (control, time) = (self.shard.control_or_refuse()?, UnixMillis(self.shard.host().wall_ms()));
-        let response = control.with_retention_coordinator(|coordinator| coordinator.respond(request, time));
+        let response = control.with_retention_coordinator(|coordinator| {
+            let digest = coordinator.digest();
+            let response = coordinator.respond(request, time);
+            if coordinator.digest() != digest {
+                control.defaults_changed.notify_one();
+            }
+            response
+        });
         response.ok_or_else(|| Error::new(Code::NotReady, "the node is starting; retry in a moment"))
     }
 }
