@@ -246,6 +246,11 @@ pub trait File: Clone + 'static {
     /// Makes every write durable that *completed* before this call (fdatasync). Not those in flight.
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static;
 
+    /// Makes later reads return what the device has, except where a write still awaits its flush. Without direct I/O, a
+    /// failed flush leaves its pages in the page cache, marked clean: the next process reads them, its own flush succeeds,
+    /// and a power loss takes them all the same.
+    fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static;
+
     /// Reserves space for `[position, position + len)`, growing the size; contents read as zeros. Nobody writes behind
     /// the old end of the file meanwhile: a filesystem that cannot reserve gets zeros there.
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static;

@@ -5,8 +5,9 @@ mod common;
 
 use common::*;
 use flumen_io::Host;
-use flumen_io::mem::MemWorld;
+use flumen_io::mem::{Chance, DiskFaults, Faults, MemCluster, MemWorld};
 use flumen_model::{Code, Offset};
+use flumen_node::{Handle, NodeConfig, mains};
 use flumen_wire::*;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -216,5 +217,49 @@ fn positions_are_committed_through_any_core_and_kept() {
                 assert_eq!((after.len(), after[0].offset), (1, Offset(round)));
             },
         );
+    }
+}
+
+#[test]
+fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_the_restart() {
+    // The larger record bypasses the journal.
+    for (path, value_bytes) in [("/journal/", 3_000), ("/journal/", 30_000), (".log", 30_000)] {
+        let cluster = MemCluster::new();
+        let shared = cluster.clone();
+        let script = move |host: MemHost| async move {
+            let machine = shared.machine("node", [10, 0, 0, 1].into());
+            let start = async || {
+                let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
+                let config = NodeConfig { native: machine.address(9644), ..config(1) };
+                let process = machine.start(|machine| mains(machine, 1, config, seen.clone(), handle));
+                assert!(shared.until(Duration::from_secs(30), || seen.ready.get().is_some()).await);
+                (process, Asker::connect_to(&host, machine.address(9644), 0).await)
+            };
+            let value = "x".repeat(value_bytes);
+            let (process, client) = start().await;
+            let group = client.create("orders", 1).await[0];
+            for _ in 0..3 {
+                client.produce(group, &[&value]).await.unwrap();
+                host.sleep(Duration::from_millis(100)).await;
+            }
+            let write_error = Chance::per_million(1_000_000).at_most(1).on(&[path]);
+            let disk = DiskFaults { page_cache: true, write_error, ..DiskFaults::default() };
+            machine.world().set_faults(Faults { disk, ..Faults::default() });
+            let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value]) };
+            client.send(raw::request(0, &produce)).await;
+            host.sleep(Duration::from_secs(1)).await;
+            assert_eq!(machine.world().fired()["write_error"], 1);
+            process.kill();
+            process.ended().await;
+
+            let (_, client) = start().await;
+            client.produce(group, &["acked after the restart"]).await.unwrap();
+            let before = client.read_all(group, 0).await.unwrap();
+            machine.cut_power();
+            let (_, client) = start().await;
+            assert!(client.read_all(group, 0).await == Ok(before), "{path}, {value_bytes} bytes");
+        };
+        cluster.run(value_bytes as u64, script).unwrap();
+        cluster.scrap();
     }
 }

@@ -72,6 +72,7 @@ fn disk(plan: &Plan, bad: u32, slow_on: Option<&str>) -> DiskFaults {
         // A life ends with the first failed write or flush; so few that most lives serve before that.
         read_error: when(errors, Rate::per_million(1_000 * bad)),
         write_error: when(errors, Rate::per_million(300 * bad)),
+        page_cache: plan.seed % 2 == 1,
         flush_error: when(errors, Rate::per_million(2_000 * bad)),
         dir_flush_error: when(errors, Rate::per_million(20_000 * bad)),
         slow: if plan.has(Fault::SlowDisk) { slow(bad, slow_on) } else { FileChance::default() },

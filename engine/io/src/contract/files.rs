@@ -62,6 +62,17 @@ pub(crate) fn durable_writes_and_syncs_keep_the_bytes<M: Machine>(stage: Stage<M
     });
 }
 
+pub(crate) fn dropping_the_cache_loses_no_write<M: Machine>(stage: Stage<M>) {
+    stage.one_core(|host, dir| async move {
+        let file = created(&host, &dir.join("f")).await;
+        let buf = write(&file, filled(&host, 1, 7), 0, Durability::Durable).await;
+        write(&file, buf, 1, Durability::Volatile).await;
+        host.open(&dir.join("f"), Access::READ).await.unwrap().drop_cache().await.unwrap();
+        block_is(&file, 0, 7).await;
+        block_is(&file, 1, 7).await;
+    });
+}
+
 pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(stage: Stage<M>) {
     stage.one_core(|host, dir| async move {
         let path = dir.join("f");

@@ -98,6 +98,7 @@ macro_rules! whole_contract {
             files::{
                 what_was_written_is_read_back_after_reopening,
                 durable_writes_and_syncs_keep_the_bytes,
+                dropping_the_cache_loses_no_write,
                 what_direct_files_cannot_do_is_refused,
                 a_read_ends_at_the_end_of_the_file,
                 reserved_space_reads_as_zeros,

@@ -143,6 +143,14 @@ impl File for CoreFile {
         }
     }
 
+    fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        let file = self.clone();
+        async move {
+            let open = Arc::clone(&file.0.file);
+            file.0.core.helper.call(move || blocking::drop_cache(open.as_raw_fd())).await
+        }
+    }
+
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.clone();
         async move {

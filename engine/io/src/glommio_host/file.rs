@@ -150,6 +150,21 @@ async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Res
 }
 
 impl Open {
+    /// Makes a blocking call on the descriptor, off the core's thread.
+    async fn call_blocking(
+        self: Rc<Self>,
+        call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (host, fd) = (self.host.clone(), self.plain.fd());
+        // The task holds the file, so the number stays ours until the call is over.
+        host.own_task(async move {
+            let result = blocking(move || call(fd)).await;
+            drop(self);
+            result
+        })
+        .await
+    }
+
     async fn write(&self, buffer: Rc<DmaBuffer>, position: u64, durability: Durability) -> io::Result<()> {
         let len = buffer.len();
         let dsync = self.dsync.as_ref().filter(|_| durability.is_durable());
@@ -248,19 +263,15 @@ impl File for GlommioFile {
         async move { file.plain.sync_data().await }
     }
 
+    fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        Rc::clone(&self.0).call_blocking(calls::drop_cache)
+    }
+
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = Rc::clone(&self.0);
         async move {
             check::writable(file.access)?;
-            let host = file.host.clone();
-            let fd = file.plain.fd();
-            // The task holds the file, so the number stays ours until the call is over.
-            host.own_task(async move {
-                let result = blocking(move || filesystem::allocate(fd, position, len)).await;
-                drop(file);
-                result
-            })
-            .await
+            file.call_blocking(move |fd| filesystem::allocate(fd, position, len)).await
         }
     }
 
@@ -268,14 +279,7 @@ impl File for GlommioFile {
         let file = Rc::clone(&self.0);
         async move {
             check::writable(file.access)?;
-            let host = file.host.clone();
-            let fd = file.plain.fd();
-            host.own_task(async move {
-                let result = blocking(move || calls::truncate(fd, len)).await;
-                drop(file);
-                result
-            })
-            .await
+            file.call_blocking(move |fd| calls::truncate(fd, len)).await
         }
     }
 

@@ -309,6 +309,19 @@ impl Content {
         self.volatile = newer;
     }
 
+    /// A write through the page cache whose flush failed: readers see it, and no later flush covers it.
+    pub(super) fn write_to_cache_only(&mut self, position: u64, bytes: &[u8]) {
+        self.write(position, bytes, LOST, false);
+    }
+
+    /// Forgets what failed flushes left in the page cache.
+    pub(super) fn drop_cache(&mut self) {
+        self.volatile.retain(|_, versions| {
+            versions.retain(|(number, _)| *number != LOST);
+            !versions.is_empty()
+        });
+    }
+
     /// A process that flushed is gone.
     pub(super) fn abandon_flush(&mut self) {
         self.flushes_in_flight -= 1;

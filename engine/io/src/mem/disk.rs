@@ -288,7 +288,10 @@ impl Disk {
             return (Err(e), write.bytes);
         }
         if self.take_asked(DiskOp::Write, |tree| tree.path_of(write.inode)) || self.write_fails(&write) {
-            self.write_some(&write);
+            match write.durable && self.fate.faults().disk.page_cache {
+                true => self.content(write.inode).write_to_cache_only(write.position, &write.bytes),
+                false => self.write_some(&write),
+            }
             return (Err(eio()), write.bytes);
         }
         let (inode, position) = match self.landing(&write) {

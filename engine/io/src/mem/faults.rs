@@ -106,6 +106,9 @@ pub struct DiskFaults {
     pub bad_sectors: FileChance,
     /// A write fails with `EIO` after some of its sectors were written, none of them durable.
     pub write_error: FileChance,
+    /// The filesystem has no direct I/O, so a durable write that fails is a failed flush: all of it stays readable until
+    /// [`crate::File::drop_cache`], and no later flush makes it durable.
+    pub page_cache: bool,
     /// A flush of a file fails with `EIO`. What it should have covered is never sure to be durable, though a later
     /// flush may succeed and lies (Linux marks the pages clean).
     pub flush_error: FileChance,

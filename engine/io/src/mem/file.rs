@@ -127,6 +127,14 @@ impl File for MemFile {
         }
     }
 
+    fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        let open = Rc::clone(&self.0);
+        async move {
+            open.host.disk().content(open.inode).drop_cache();
+            Ok(())
+        }
+    }
+
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let open = Rc::clone(&self.0);
         async move {

@@ -87,6 +87,15 @@ pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
     check(unsafe { libc::fallocate(fd, 0, position, len) })
 }
 
+/// Evicts the file's clean pages from the page cache. The caller keeps `fd` open until the end.
+pub(crate) fn drop_cache(fd: RawFd) -> io::Result<()> {
+    // SAFETY: takes no pointers; a wrong descriptor is an error, not undefined.
+    match unsafe { libc::posix_fadvise(fd, 0, 0, libc::POSIX_FADV_DONTNEED) } {
+        0 => Ok(()),
+        errno => Err(io::Error::from_raw_os_error(errno)),
+    }
+}
+
 /// Sets the size. The caller keeps `fd` open until the end.
 pub(crate) fn truncate(fd: RawFd, len: u64) -> io::Result<()> {
     let len = len
@@ -103,4 +112,32 @@ pub(crate) fn size(fd: RawFd) -> io::Result<u64> {
     // SAFETY: `stat` is a valid place for the answer; a wrong descriptor is an error, not undefined.
     check(unsafe { libc::fstat(fd, &mut stat) })?;
     Ok(stat.st_size as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    /// Whether the first page of a file is in the page cache.
+    fn is_cached(fd: RawFd) -> bool {
+        let mut state = 0_u8;
+        // SAFETY: maps one byte of an open file, asks for the state of that one page into one byte, and unmaps it unread.
+        unsafe {
+            let page = libc::mmap(std::ptr::null_mut(), 1, libc::PROT_READ, libc::MAP_SHARED, fd, 0);
+            assert_eq!(libc::mincore(page, 1, &raw mut state), 0);
+            libc::munmap(page, 1);
+        }
+        state & 1 == 1
+    }
+
+    #[test]
+    fn clean_pages_leave_the_page_cache() {
+        // Beside the test's binary, since /tmp may be a tmpfs, where the cache is all there is.
+        let mut file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        file.write_all(&[7; 4096]).and_then(|()| file.sync_data()).unwrap();
+        assert!(is_cached(file.as_raw_fd()));
+        drop_cache(file.as_raw_fd()).unwrap();
+        assert!(!is_cached(file.as_raw_fd()));
+    }
 }

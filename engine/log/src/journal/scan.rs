@@ -26,6 +26,13 @@ pub async fn scan<H: Host>(
 ) -> Result<ScanReport> {
     spec.check();
     let files = open_files(host, spec, Access { create: false, ..Access::WRITE }).await?;
+    // After a failed flush the page cache may hold writes that the device never got, and that no flush writes again.
+    for (slot, file) in &files {
+        if let Err(error) = file.drop_cache().await {
+            tracing::warn!(path = %spec.file_path(*slot).display(), %error,
+                "failed to drop the page cache of a journal file; after a disk error, reboot before starting the node");
+        }
+    }
     // A process that was killed may have made a file and not its name durable; the next one writes there.
     host.sync_dir(&spec.dir).await.map_err(|error| {
         let message = format!("the journal directory {} cannot be flushed: {error}", spec.dir.display());

@@ -87,6 +87,10 @@ impl File for RecordedFile {
         self.inner.sync_data()
     }
 
+    fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
+        self.inner.drop_cache()
+    }
+
     fn allocate(&self, position: u64, len: u64) -> impl Future<Output = io::Result<()>> + 'static {
         self.inner.allocate(position, len)
     }
