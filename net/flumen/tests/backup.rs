@@ -5,6 +5,7 @@ mod common;
 
 use common::{Ended, Node, assert_checks, assert_says, flumen, node, numbers, start_command, until};
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -202,4 +203,51 @@ fn a_topic_that_is_deleted_during_a_backup_is_named_and_gone_with_the_next() {
         assert_says(&ran.join().unwrap(), 0, "topic t was deleted meanwhile");
     });
     assert_says(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
+}
+
+/// The length of all journal files, and the disk space that they take.
+fn journal_sizes(data: &Path) -> (u64, u64) {
+    let entries =
+        |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let files = entries(data).flat_map(|shard| entries(&shard.join("journal")));
+    let sizes = files.map(|file| file.metadata().unwrap()).map(|meta| (meta.len(), meta.blocks() * 512));
+    sizes.fold((0, 0), |sum, (len, used)| (sum.0 + len, sum.1 + used))
+}
+
+#[test]
+fn a_small_backup_is_small_and_its_node_gets_the_journals_of_the_original() {
+    let directory = tempfile::tempdir().unwrap();
+    let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
+    let node = Node::start(&data);
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t"], "one\n");
+    back_up(&node, &copy);
+    let (original, (len, used)) = (journal_sizes(&data).0, journal_sizes(&copy));
+    assert!(len <= original / 4 && used < 2 << 20, "{len} bytes long, {used} used, of {original}");
+    node.produce(&["t"], "two\n");
+    back_up(&node, &copy);
+    assert!(journal_sizes(&copy).1 < 2 << 20);
+
+    let restored = Node::start(&copy);
+    let (len, used) = journal_sizes(&copy);
+    assert!(len == original && used >= original, "{len} bytes long, {used} used, of {original}");
+    assert!(all(&restored) == all(&node));
+}
+
+#[test]
+fn a_backup_has_a_newer_feature_bit_only_when_its_contents_need_it() {
+    let (directory, node) = node();
+    let copy = directory.path().join("copy");
+    let newer_bits = || {
+        back_up(&node, &copy);
+        let superblock = std::fs::read(copy.join("super.A")).unwrap();
+        u64::from_le_bytes(superblock[32..40].try_into().unwrap()) & !511
+    };
+    node.ok(&["topic", "create", "t"]);
+    node.produce(&["t", "-z", "lz4"], &numbers(1, 100));
+    node.ok(&["consume", "t", "-g", "g", "-o", "start", "-e"]);
+    assert_eq!(newer_bits(), 0);
+    node.ok(&["topic", "create", "t-trusted", "--set", "compression.validation.enable=false"]);
+    assert_eq!(newer_bits(), 512);
+    assert!(all(&Node::start(&copy)) == all(&node));
 }

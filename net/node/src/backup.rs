@@ -8,13 +8,14 @@ pub(crate) mod label;
 pub use label::Label;
 
 use crate::NodeConfig;
-use crate::directory::{format, shard_spec, take};
+use crate::directory::{format, journal_specs, shard_spec, take};
 use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, Original};
 use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::positions::Positions;
 use flumen_io::Host;
 use flumen_log::GroupState;
+use flumen_log::journal::{JournalSpec, sparse};
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, GroupId, Kind, Result, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,12 +66,7 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
     let alone = machine.alone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), GroupState { machine: alone.snapshot(), ..metadata });
     let mut made = Made { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
-    let mut shards = Vec::new();
-    for shard in (0..superblock.shards).map(ShardId) {
-        shards.push(
-            BackupShard::open(host, shard_spec(&config.data, &superblock, shard, &config.limits)).await?,
-        );
-    }
+    let shards = open_shards(host, config, &superblock).await?;
     let (mut images, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
     for placed in view.partitions() {
         let (group, shard) = (placed.group, usize::from(placed.shard().0));
@@ -102,7 +98,7 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
     };
     let first = &shards[0];
     let all = async {
-        for feature in FEATURES {
+        for feature in features(&view) {
             first.log().take_on(feature).await?;
         }
         first.keep_state(GroupId::METADATA, &metadata).await?;
@@ -115,8 +111,31 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
         first.keep_state(GroupId::POSITIONS, &GroupState { machine, ..positions }).await
     };
     first.write(Box::pin(all)).await?;
+    for journal in journal_specs(config, &superblock) {
+        sparse::shrink(host, &journal).await?;
+    }
     Label { of, moment: Some(moment), missing: made.missing.len() }.finish(host, &config.data).await?;
     Ok(made)
+}
+
+/// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
+fn features(view: &MetadataView) -> impl Iterator<Item = Feature> + use<> {
+    let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
+    FEATURES.into_iter().chain(names_validation.then_some(Feature::CompressionValidation))
+}
+
+async fn open_shards<H: Host>(
+    host: &H,
+    config: &NodeConfig,
+    superblock: &Superblock,
+) -> Result<Vec<BackupShard<H>>> {
+    let mut shards = Vec::new();
+    for shard in (0..superblock.shards).map(ShardId) {
+        let spec = shard_spec(&config.data, superblock, shard, &config.limits);
+        sparse::extend(host, &spec.journal_spec()).await?;
+        shards.push(BackupShard::open(host, spec).await?);
+    }
+    Ok(shards)
 }
 
 async fn image(original: &mut impl Original, group: GroupId) -> Result<GroupState> {
@@ -136,7 +155,13 @@ fn in_use(config: &NodeConfig, error: Error) -> Error {
 async fn superblock<H: Host>(host: &H, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
     let Some(found) = Superblock::load(host, &config.data).await? else {
         label::begin(host, &config.data).await?;
-        return format(host, config, Label { of, moment: None, missing: 0 }.name(), |_, _| ()).await;
+        let create = async |journals: &[JournalSpec]| {
+            for journal in journals {
+                sparse::create(host, journal).await?;
+            }
+            Ok(())
+        };
+        return format(host, config, Label { of, moment: None, missing: 0 }.name(), create).await;
     };
     let data = config.data.display();
     let why = match Label::of(&found) {

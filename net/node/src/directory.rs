@@ -5,7 +5,7 @@ use crate::NodeConfig;
 use crate::backup::label;
 use flumen_io::{Host, Lock, Machine};
 use flumen_log::ShardLogSpec;
-use flumen_log::journal;
+use flumen_log::journal::{self, JournalSpec};
 use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::{Code, Error, Result, ShardId};
@@ -43,6 +43,12 @@ pub fn shard_spec(data: &Path, superblock: &Superblock, shard: ShardId, limits: 
         reserve_bytes: reserve_bytes(limits, superblock.shards),
         limits: limits.clone(),
     }
+}
+
+/// The journals of all shards.
+pub(crate) fn journal_specs(config: &NodeConfig, superblock: &Superblock) -> Vec<JournalSpec> {
+    let spec = |shard| shard_spec(&config.data, superblock, ShardId(shard), &config.limits).journal_spec();
+    (0..superblock.shards).map(spec).collect()
 }
 
 /// A shard's part of the node's reserve, in whole blocks.
@@ -111,7 +117,7 @@ pub(crate) async fn open_taken<H: Host>(
     host: &H,
     config: &NodeConfig,
     lock: Lock,
-    progress: impl FnMut(u64, u64),
+    mut progress: impl FnMut(u64, u64),
 ) -> Result<Found> {
     let data = &config.data;
     let entries = host.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
@@ -121,9 +127,12 @@ pub(crate) async fn open_taken<H: Host>(
     let mut superblock = match existing {
         Some(superblock) => superblock,
         None if config.require_existing => return Err(no_node(&config.data, true)),
-        None => format(host, config, String::new(), progress).await?,
+        None => {
+            let create = async |specs: &[JournalSpec]| journal::format_all(host, specs, &mut progress).await;
+            format(host, config, String::new(), create).await?
+        }
     };
-    label::restore(host, data, &mut superblock).await?;
+    label::restore(host, config, &mut superblock, progress).await?;
     Ok(Found { superblock, is_new, lock })
 }
 
@@ -226,7 +235,7 @@ pub(crate) async fn format<H: Host>(
     host: &H,
     config: &NodeConfig,
     node_name: String,
-    progress: impl FnMut(u64, u64),
+    create_journals: impl AsyncFnOnce(&[JournalSpec]) -> Result<()>,
 ) -> Result<Superblock> {
     let bits = (u128::from(host.entropy()) << 64) | u128::from(host.entropy());
     let journal_bytes = config.limits.journal_bytes;
@@ -247,9 +256,7 @@ pub(crate) async fn format<H: Host>(
     };
     tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new directory");
     discard_others(host, config, &superblock).await?;
-    let spec = |shard| shard_spec(&config.data, &superblock, ShardId(shard), &config.limits).journal_spec();
-    let journals: Vec<_> = (0..superblock.shards).map(spec).collect();
-    journal::format_all(host, &journals, progress).await?;
+    create_journals(&journal_specs(config, &superblock)).await?;
     host.sync_dir(&config.data).await.map_err(|error| failed("cannot sync", &config.data, &error))?;
     sync_above(host, &config.data).await?;
     // Last: a directory that has it is a node's.

@@ -18,6 +18,7 @@ mod report;
 mod ring;
 mod roll;
 mod scan;
+pub mod sparse;
 mod spec;
 mod stats;
 mod survey;

@@ -14,7 +14,7 @@ use super::scan::failed;
 use super::spec::JournalSpec;
 
 /// Bytes of one write.
-const WRITE_BYTES: u64 = 1024 * 1024;
+pub(super) const WRITE_BYTES: u64 = 1024 * 1024;
 
 /// Makes the files of a journal. See [`format_all`].
 ///
@@ -93,13 +93,13 @@ pub async fn discard<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
     Ok(())
 }
 
-fn dir_failed(dir: &Path, error: &std::io::Error) -> Error {
+pub(super) fn dir_failed(dir: &Path, error: &std::io::Error) -> Error {
     let message = format!("the journal directory {} cannot be made: {error}", dir.display());
     Error::new(Code::LogFailed, message)
 }
 
 /// A disk that is too small says so before it is full.
-async fn room_for<H: Host>(host: &H, dir: &Path, bytes: u64) -> Result<()> {
+pub(super) async fn room_for<H: Host>(host: &H, dir: &Path, bytes: u64) -> Result<()> {
     let space = host.space(dir).await.map_err(|error| dir_failed(dir, &error))?;
     if space.free >= bytes {
         return Ok(());
@@ -114,7 +114,7 @@ async fn room_for<H: Host>(host: &H, dir: &Path, bytes: u64) -> Result<()> {
 }
 
 /// The bytes of a file that is there and holds no journal; one that does is refused.
-async fn unused_bytes<H: Host>(host: &H, spec: &JournalSpec, slot: usize) -> Result<u64> {
+pub(super) async fn unused_bytes<H: Host>(host: &H, spec: &JournalSpec, slot: usize) -> Result<u64> {
     let path = spec.file_path(slot);
     let bytes = match host.path_kind(&path).await {
         Ok(PathKind::File(bytes @ 1..)) => bytes,

@@ -1,8 +1,10 @@
 //! What a backup says of itself: whose it is, of which moment, and whether it lacks something. That is the name in its superblock.
 //! Until its first run has ended a file keeps nodes out too, which is there before the superblock, and which a person can delete.
 
-use crate::directory::failed;
+use crate::NodeConfig;
+use crate::directory::{failed, journal_specs};
 use flumen_io::{Access, Host};
+use flumen_log::journal::sparse;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::io::ErrorKind;
@@ -75,8 +77,13 @@ pub(crate) fn refuse_unfinished(data: &Path, names: &[String]) -> Result<()> {
     Err(Error::new(Code::Corrupt, message))
 }
 
-/// A node starts on the directory: if that is a backup it says so, and is none from then on.
-pub(crate) async fn restore<H: Host>(host: &H, data: &Path, superblock: &mut Superblock) -> Result<()> {
+/// A node starts on the directory: if that is a backup it says so, preallocates the journals, and is none from then on.
+pub(crate) async fn restore<H: Host>(
+    host: &H,
+    config: &NodeConfig,
+    superblock: &mut Superblock,
+    progress: impl FnMut(u64, u64),
+) -> Result<()> {
     let Some(Label { moment, missing, .. }) = Label::of(superblock) else { return Ok(()) };
     match moment {
         None => tracing::warn!("starting from a backup that was cut off: records and positions are missing"),
@@ -90,6 +97,7 @@ pub(crate) async fn restore<H: Host>(host: &H, data: &Path, superblock: &mut Sup
             );
         }
     }
+    sparse::preallocate(host, &journal_specs(config, superblock), progress).await?;
     RESTORED.clone_into(&mut superblock.node_name);
-    Superblock::rename(host, data, RESTORED).await
+    Superblock::rename(host, &config.data, RESTORED).await
 }

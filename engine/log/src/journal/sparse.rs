@@ -1,0 +1,126 @@
+//! The journals of a backup. They have the size of the original's, but hold only a few checkpoints and serve no acks. So
+//! their files are not preallocated: a used one is sparse and an unused one is empty, until a node starts on the backup.
+
+use super::file::DATA_START;
+use super::prewrite::{self, WRITE_BYTES, dir_failed, room_for, unused_bytes};
+use super::scan::{failed, open_files};
+use super::spec::JournalSpec;
+use flumen_io::{Access, Durability, File, Host};
+use flumen_model::Result;
+use flumen_model::node::limits::BLOCK_BYTES;
+use std::io;
+
+const EXISTING: Access = Access { create: false, ..Access::WRITE };
+
+/// Creates the empty files of a new journal, durably.
+///
+/// # Errors
+/// A file already holds a journal, or the disk fails.
+pub async fn create<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
+    spec.check();
+    host.create_dir_all(&spec.dir).await.map_err(|error| dir_failed(&spec.dir, &error))?;
+    for slot in 0..spec.files {
+        unused_bytes(host, spec, slot).await?;
+        let created = host.open(&spec.file_path(slot), Access::WRITE).await;
+        created.map_err(|error| failed(spec, slot, "made", &error))?;
+    }
+    for dir in [Some(spec.dir.as_path()), spec.dir.parent()].into_iter().flatten() {
+        host.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
+    }
+    Ok(())
+}
+
+/// Extends the empty files without allocating space. The journal preallocates a file that it finds too short.
+///
+/// # Errors
+/// The disk fails.
+pub async fn extend<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
+    for_each_file(host, spec, async |file| match file.size()? {
+        0 => file.truncate(spec.file_bytes).await,
+        _ => Ok(()),
+    })
+    .await
+}
+
+/// Empties the files of a closed journal that were never written, for the sake of tools that copy holes as zeros.
+///
+/// # Errors
+/// The disk fails.
+pub async fn shrink<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
+    for_each_file(host, spec, async |file| match is_zero(file, 0, DATA_START + BLOCK_BYTES as u64).await? {
+        true => file.truncate(0).await,
+        false => Ok(()),
+    })
+    .await
+}
+
+/// Writes what is unwritten in these journals, so that they work like formatted ones. Reports the bytes done and in all.
+/// It may be interrupted and repeated.
+///
+/// # Errors
+/// The disk is too small, or fails.
+pub async fn preallocate<H: Host>(
+    host: &H,
+    specs: &[JournalSpec],
+    mut progress: impl FnMut(u64, u64),
+) -> Result<()> {
+    let (mut total, mut missing, mut done) = (0, 0, 0);
+    for spec in specs {
+        for_each_file(host, spec, async |file| {
+            total += spec.file_bytes;
+            missing += if file.size()? == 0 { spec.file_bytes } else { 0 };
+            Ok(())
+        })
+        .await?;
+    }
+    if let Some(spec) = specs.first() {
+        room_for(host, &spec.dir, missing).await?;
+    }
+    let mut advance = |bytes| {
+        done += bytes;
+        progress(done, total);
+    };
+    for spec in specs {
+        for (slot, file) in open_files(host, spec, EXISTING).await? {
+            let failed = |error| failed(spec, slot, "preallocated", &error);
+            if file.size().map_err(failed)? == 0 {
+                let file = prewrite::open(host, spec, slot).await.map_err(failed)?;
+                prewrite::fill(host, spec, slot, &file, 0, &mut advance).await?;
+            } else {
+                fill_holes(host, &file, &mut advance).await.map_err(failed)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes zeros, not noise, over the stretches that read as zeros: they may lie within a checkpoint.
+async fn fill_holes<H: Host>(host: &H, file: &H::File, mut advance: impl FnMut(u64)) -> io::Result<()> {
+    let end = file.size()? / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+    file.allocate(0, end.max(1)).await?;
+    for position in (0..end).step_by(WRITE_BYTES as usize) {
+        let bytes = WRITE_BYTES.min(end - position);
+        // What cannot be read is left for recovery to report.
+        if is_zero(file, position, bytes).await.unwrap_or(false) {
+            file.write_at(host.buf(bytes as usize), position, Durability::Volatile).await.0?;
+        }
+        advance(bytes);
+    }
+    file.sync_data().await
+}
+
+async fn is_zero(file: &impl File, position: u64, bytes: u64) -> io::Result<bool> {
+    let read = file.read_at(position, bytes as usize).await?;
+    Ok(read.chunks(BLOCK_BYTES).all(|block| *block == [0; BLOCK_BYTES][..block.len()]))
+}
+
+async fn for_each_file<H: Host>(
+    host: &H,
+    spec: &JournalSpec,
+    mut action: impl AsyncFnMut(&H::File) -> io::Result<()>,
+) -> Result<()> {
+    for (slot, file) in open_files(host, spec, EXISTING).await? {
+        action(&file).await.map_err(|error| failed(spec, slot, "resized", &error))?;
+    }
+    Ok(())
+}
