@@ -1,11 +1,14 @@
 //! What a backup is made of: the state of a group and its records, as another replica would get them, in pieces that fit a frame.
+//! All of it comes from leaders that have confirmed their leadership: this node's own replicas may lag.
 
 use crate::connection::Connection;
+use crate::elsewhere::Place;
 use bytes::Bytes;
-use flumen_cores::{Describe, GroupImage, MissingRecords, only};
+use flumen_cores::{Describe, GroupImage, MetadataVersion, MissingRecords, only};
+use flumen_engine::groups::{Ask, FetchOffsets};
 use flumen_io::Host;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{Code, Error, Offset, Result};
+use flumen_model::{Code, Error, GroupId, Offset, Result};
 use flumen_wire::{CopyReply, CopyRequest};
 
 pub(crate) const PIECE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
@@ -37,11 +40,56 @@ impl<H: Host> Connection<H> {
         })
     }
 
-    async fn take_copy(&self, &CopyRequest { group, from, to, .. }: &CopyRequest) -> Result<(Bytes, Offset)> {
-        if group.is_state() {
-            self.router.catch_up(&self.shard).await;
-            return Ok((self.shard.image(group).await?, to));
+    async fn take_copy(&self, request: &CopyRequest) -> Result<(Bytes, Offset)> {
+        if request.group.is_state() {
+            let (node, shard) = self.confirmed_leader(request.group).await?;
+            return Ok((self.router.ask_at(node, shard, GroupImage(request.group)).await?, request.to));
         }
+        match self.copy_partition(request).await {
+            // A backup reports the topic as deleted and succeeds without it, so a lagging node must not say this.
+            Err(error) if error.code == Code::UnknownTopic && !self.is_deleted(request.group).await? => {
+                Err(Error::new(Code::NotReady, "a node does not know the new topic yet; retry"))
+            }
+            copied => copied,
+        }
+    }
+
+    /// The leader of the metadata or of the committed offsets, once it has applied all that was acked before this call.
+    async fn confirmed_leader(&self, group: GroupId) -> Result<Place> {
+        if self.router.is_alone() {
+            return Ok((self.shard.node(), self.shard.id()));
+        }
+        let (node, shard) =
+            self.router.leaders().of(group).and_then(|known| known.leader).ok_or_else(|| {
+                Error::new(
+                    Code::NotReady,
+                    "no controller or coordinator is known; a backup needs a majority of the nodes",
+                )
+            })?;
+        // The leader answers each of these only after it has committed an entry.
+        if group == GroupId::METADATA {
+            self.router.ask_at(node, shard, MetadataVersion).await?;
+        } else {
+            let barrier = Ask::from(FetchOffsets { group: String::new(), of: None });
+            self.router.ask_at(node, shard, barrier).await?;
+        }
+        Ok((node, shard))
+    }
+
+    /// Whether it is certain that the cluster has no such partition.
+    async fn is_deleted(&self, group: GroupId) -> Result<bool> {
+        let newest = match self.router.is_alone() {
+            true => 0,
+            false => self.router.ask_controller(MetadataVersion).await?,
+        };
+        let view = self.shard.view();
+        Ok(view.version() >= newest && view.partition(group).is_none())
+    }
+
+    async fn copy_partition(
+        &self,
+        &CopyRequest { group, from, to, .. }: &CopyRequest,
+    ) -> Result<(Bytes, Offset)> {
         let home = self.shard.view().partition(group).map(|(_, placed)| placed.replicas[0].place());
         let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };

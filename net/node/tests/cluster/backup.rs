@@ -1,16 +1,22 @@
-//! A backup whose machine loses its power at drawn changes of its disk, while the nodes that it copies die by turns.
+//! A backup whose machine loses its power at drawn changes of its disk, while the nodes that it copies die by turns;
+//! and backups through a node that lags.
 
 use crate::each;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, ms};
 use bytes::Bytes;
 use flumen_engine::Records;
 use flumen_engine::backup::Original;
+use flumen_engine::metadata::Metadata;
+use flumen_engine::positions::Positions;
 use flumen_io::Host;
-use flumen_io::mem::{Aim, MemHost};
-use flumen_model::{GroupId, Offset, Result};
+use flumen_io::mem::{Aim, Link, MemHost};
+use flumen_log::GroupState;
+use flumen_model::{GroupId, Kind, Offset, Result};
 use flumen_node::backup::back_up;
 use flumen_node::check::check_directory;
-use flumen_wire::{CopyRequest, DeleteTopicRequest, MetadataRequest, TrimRequest};
+use flumen_wire::{
+    CommitPositionsRequest, CopyRequest, DeleteTopicRequest, MetadataRequest, Position, TrimRequest,
+};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -82,5 +88,51 @@ fn a_loss_of_power_leaves_a_backup_whole_and_never_shorter() {
             nodes.wait_ready().await;
         }
         assert!(back_up_until(&nodes, u64::MAX).await >= 110);
+    });
+}
+
+#[test]
+fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
+    each(1, |nodes| async move {
+        // Each node in turn, so that it hits leaders and followers.
+        for lagging in 0..3 {
+            let name = format!("topic-{lagging}");
+            nodes.cut_off(lagging);
+            nodes.avoided.set(Some(lagging));
+            nodes.within.set(ms(20_000));
+            nodes.stock(&name, -1, 1).await;
+            let healthy = (lagging + 1) % 3;
+            let described = nodes.native(healthy, &MetadataRequest { topics: vec![name.clone()] }).await;
+            let group = described.unwrap().unwrap().topics[0].partitions[0].group;
+            let positions = vec![Position { group, offset: Offset(1), leader_epoch: 0, metadata: "".into() }];
+            let commit = CommitPositionsRequest { subscription: name.clone(), positions };
+            while !matches!(nodes.native(healthy, &commit).await, Some(Ok(_))) {}
+
+            let is_current = async |group| -> Result<bool> {
+                let request = CopyRequest { group, from: None, to: Offset(0), position: 0 };
+                let state = GroupState::decode(nodes.native(lagging, &request).await.unwrap()?.piece, group)?;
+                Ok(match group {
+                    GroupId::POSITIONS => Positions::restore(&state.machine)?.subscription(&name).is_some(),
+                    GroupId::METADATA => Metadata::restore(&state.machine)?.view().topic(&name).is_some(),
+                    _ => state.next_offset == Offset(1),
+                })
+            };
+            let groups = [GroupId::POSITIONS, GroupId::METADATA, group];
+            for link in [Link::CUT, Link { delay: ms(200), ..Link::default() }] {
+                for other in (0..3).filter(|other| *other != lagging) {
+                    nodes.cluster.set_links(nodes.machine(lagging), nodes.machine(other), link);
+                }
+                for group in groups {
+                    let result = is_current(group).await.map_err(|error| (error.kind(), error));
+                    let is_safe = matches!(result, Ok(true) | Err((Kind::Retry | Kind::NotLeader, _)));
+                    assert!(is_safe, "node {lagging}, Raft group {group}: {result:?}");
+                }
+            }
+            nodes.cluster.heal_links();
+            nodes.host.sleep(ms(5_000)).await;
+            for group in groups {
+                assert_eq!(is_current(group).await, Ok(true), "node {lagging}, Raft group {group}");
+            }
+        }
     });
 }
