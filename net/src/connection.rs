@@ -164,7 +164,7 @@ impl<H: Host> Connection<H> {
         }
         self.fetching_bytes.set(self.fetching_bytes.get() + bytes);
         let waited_ms = self.shard.host().now().since(began).as_millis();
-        let result = read(u32::try_from(waited_ms).unwrap_or(u32::MAX)).await;
+        let result = Box::pin(read(u32::try_from(waited_ms).unwrap_or(u32::MAX))).await;
         self.fetching_bytes.set(self.fetching_bytes.get() - bytes);
         self.drained.notify_all();
         result

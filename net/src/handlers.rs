@@ -144,6 +144,19 @@ impl<H: Host> Connection<H> {
                 };
                 self.read_in_turn(slot, bytes_max, take).await
             }
+            // Boxed, so that the thousands of reads that may wait for their turn are small.
+            other => Box::pin(self.answer_other(slot, correlation, other)).await,
+        }
+    }
+
+    /// The answer to a request that waits and returns no records.
+    async fn answer_other(
+        self: &Rc<Self>,
+        slot: u64,
+        correlation: u32,
+        request: AnyRequest,
+    ) -> Result<Vec<Bytes>> {
+        match request {
             AnyRequest::Settle(request) => {
                 self.settle(request).await?;
                 Ok(reply::<SettleRequest>(correlation, &Empty))
