@@ -7,7 +7,9 @@ mod common;
 #[path = "../common/live.rs"]
 mod live;
 
+mod amplification;
 mod batches;
+mod compressed;
 mod crowds;
 mod strangers;
 
@@ -19,6 +21,7 @@ use flumen_io::{Host, Stream};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 use flumen_model::{Code, GroupId, Offset, UnixMillis};
+use flumen_node::NodeConfig;
 use flumen_wire::*;
 use std::cell::Cell;
 use std::future::Future;
@@ -39,11 +42,20 @@ fn attack<F: Future<Output = ()> + 'static>(
     seed: u64,
     attack: impl FnOnce(MemHost, GroupId) -> F + Send + 'static,
 ) {
+    attack_with(config(1), seed, attack);
+}
+
+/// [`attack`] on a node with another configuration.
+fn attack_with<F: Future<Output = ()> + 'static>(
+    config: NodeConfig,
+    seed: u64,
+    attack: impl FnOnce(MemHost, GroupId) -> F + Send + 'static,
+) {
     let seen = run_node(
         &MemWorld::new(),
         seed,
         1,
-        config(1),
+        config,
         |machine| machine.poll_budget(POLLS_MAX),
         |host| async move {
             let bystander = Asker::connect(&host, 0).await;
