@@ -118,6 +118,21 @@ fn large_requests_that_wait_are_not_all_read() {
 }
 
 #[test]
+fn subscriptions_with_one_byte_of_credit_read_few_batches_at_once() {
+    attack_with(with_long_pipelines(), 45, |host, group| async move {
+        fill_beyond_cache(&host, group).await;
+        let subscribe =
+            |handle| request(0, &SubscribeRequest { group, handle, offset: Offset(0), credit_bytes: 1 });
+        let frames: Vec<Bytes> = (0..300).map(subscribe).collect();
+        let (raw, before) = (Raw::greeted(&host, 0).await, live::live_bytes());
+        raw.send(frames.concat()).await.unwrap();
+        host.sleep(3 * SECOND).await;
+        let peak = live::peak_bytes() - before;
+        assert!(peak < 6 << 20, "{peak} bytes");
+    });
+}
+
+#[test]
 fn producers_that_go_silent_within_a_frame_delay_no_other() {
     attack(46, |host, group| async move {
         let frame = request(0, &ProduceRequest { group, acks: Acks::Quorum, batch: filler(1_000_000) });
