@@ -4,7 +4,11 @@
 mod common;
 
 use common::{Ended, Node, assert_checks, assert_says, flumen, node, numbers, start_command, until};
+use flumen_kafka::messages::IncrementalAlterConfigsRequest;
+use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use flumen_kafka::{Api, Header, client};
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Stdio;
@@ -234,6 +238,19 @@ fn a_small_backup_is_small_and_its_node_gets_the_journals_of_the_original() {
     assert!(all(&restored) == all(&node));
 }
 
+/// Gives a consumer group a setting, which only Kafka's protocol can do.
+fn set_session_timeout(node: &Node, group: &'static str) {
+    const GROUP: i8 = 32;
+    let config = AlterableConfig::default().with_name("consumer.session.timeout.ms".into());
+    let resource = AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(group.into());
+    let resource = resource.with_configs(vec![config.with_value(Some("50000".into()))]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let header = Header { api: Api::IncrementalAlterConfigs, version: 1, correlation: 1 };
+    let mut socket = std::net::TcpStream::connect(node.kafka()).unwrap();
+    socket.write_all(&client::request(header, "test", &request)).unwrap();
+    socket.read_exact(&mut [0]).unwrap();
+}
+
 #[test]
 fn a_backup_has_a_newer_feature_bit_only_when_its_contents_need_it() {
     let (directory, node) = node();
@@ -249,5 +266,7 @@ fn a_backup_has_a_newer_feature_bit_only_when_its_contents_need_it() {
     assert_eq!(newer_bits(), 0);
     node.ok(&["topic", "create", "t-trusted", "--set", "compression.validation.enable=false"]);
     assert_eq!(newer_bits(), 512);
+    set_session_timeout(&node, "g");
+    assert_eq!(newer_bits(), 512 | 1024);
     assert!(all(&Node::start(&copy)) == all(&node));
 }

@@ -59,6 +59,7 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
     let _lock = take(host, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(host.wall_ms());
     let positions = image(original, GroupId::POSITIONS).await?;
+    let committed = Positions::restore(&positions.machine)?;
     let metadata = image(original, GroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
@@ -98,7 +99,7 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
     };
     let first = &shards[0];
     let all = async {
-        for feature in features(&view) {
+        for feature in features(&view, &committed) {
             first.log().take_on(feature).await?;
         }
         first.keep_state(GroupId::METADATA, &metadata).await?;
@@ -107,7 +108,7 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
         for (number, shard) in shards.iter().enumerate().skip(1) {
             shard.write(copy(number, &mut ends)).await?;
         }
-        let machine = Positions::restore(&positions.machine)?.alone(moment, &ends).snapshot();
+        let machine = committed.alone(moment, &ends).snapshot();
         first.keep_state(GroupId::POSITIONS, &GroupState { machine, ..positions }).await
     };
     first.write(Box::pin(all)).await?;
@@ -119,9 +120,12 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
 }
 
 /// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
-fn features(view: &MetadataView) -> impl Iterator<Item = Feature> + use<> {
+fn features(view: &MetadataView, committed: &Positions) -> impl Iterator<Item = Feature> + use<> {
     let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
-    FEATURES.into_iter().chain(names_validation.then_some(Feature::CompressionValidation))
+    FEATURES
+        .into_iter()
+        .chain(names_validation.then_some(Feature::CompressionValidation))
+        .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
 }
 
 async fn open_shards<H: Host>(
