@@ -277,6 +277,8 @@ async fn read<H: Host>(host: &H, path: &Path) -> Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(path, "opened", &error)),
     };
+    // A copy whose flush failed must not be read from the page cache. The journal scan warns if this cannot be done.
+    let _ = file.drop_cache().await;
     match file.read_at(0, BLOCK_BYTES).await {
         Ok(bytes) if bytes.is_empty() => Ok(None),
         Ok(bytes) => Ok(Some(bytes.to_vec())),

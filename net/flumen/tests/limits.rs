@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stderr)]
 
 mod common;
+#[path = "limits/native.rs"]
+mod native;
 #[path = "limits/requests.rs"]
 mod requests;
 
