@@ -5,7 +5,7 @@ use super::Shard;
 use super::install::ANSWER_WITHIN;
 use crate::metadata::{MetadataView, Move, Side};
 use crate::partition::Partition;
-use crate::replicated::Records;
+use crate::replicated::{Records, Replicated};
 use flumen_io::local::timeout;
 use flumen_io::{Host, Mono};
 use flumen_log::segment::ReadBudget;
@@ -13,6 +13,7 @@ use flumen_log::{Filling, GroupLog};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::FILL_PIECE_BYTES;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_replication::Driver;
 use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,8 @@ const FAILURES_MAX: usize = 8;
 pub(super) enum Lane {
     Repair,
     Move,
+    /// Replicas that [block their partition](blocks_partition) wait for neither.
+    Urgent,
 }
 
 impl<H: Host> Shard<H> {
@@ -64,7 +67,7 @@ impl<H: Host> Shard<H> {
     /// Goes on with what is missing, unless that is under way.
     pub(super) fn fill_some(self: &Rc<Self>) {
         if !self.copies.lacking.borrow().is_empty() && self.copies.sources.borrow().is_some() {
-            [Lane::Repair, Lane::Move].into_iter().for_each(|lane| self.fill_next(lane));
+            [Lane::Urgent, Lane::Repair, Lane::Move].into_iter().for_each(|lane| self.fill_next(lane));
         }
     }
 
@@ -84,10 +87,11 @@ impl<H: Host> Shard<H> {
             let (lacking, view) = (self.copies.lacking.borrow(), self.view.borrow());
             let by_turns =
                 lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
-            by_turns.copied().find(|group| {
-                self.errand(&view, *group).is_some() == (lane == Lane::Move)
-                    && !self.copies.is_filling(*group)
-            })
+            let fits = |group: GroupId| match lane {
+                Lane::Urgent => self.with_group(group, blocks_partition) == Some(true),
+                _ => self.errand(&view, group).is_some() == (lane == Lane::Move),
+            };
+            by_turns.copied().find(|group| fits(*group) && !self.copies.is_filling(*group))
         };
         let Some(next) = next else { return };
         self.copies.lacking.borrow_mut().remove(&next);
@@ -212,10 +216,13 @@ impl<H: Host> Shard<H> {
 
     /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.
     async fn pause_behind(&self, partition: &Partition<H>, bytes: usize, began: Mono) {
+        if blocks_partition(partition) {
+            return;
+        }
         let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
         let paced = self.copies.paced_until.get().max(began).plus(time_at(self.limits.fill_bytes_per_second));
         self.copies.paced_until.set(paced);
-        while !partition.closed.get() && !self.closing.get() {
+        while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
             let until =
                 self.throttle(partition.group()).map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
             match until.since(self.host.now()) {
@@ -235,6 +242,12 @@ impl<H: Host> Shard<H> {
             .chain([own.throttles[Side::Follower as usize]]);
         rates.filter(|rate| *rate > 0).min().map(|rate| rate / u64::from(own.shards))
     }
+}
+
+/// Whether a replica leads while it lacks records, which happens when no complete replica is left. Its partition is unavailable
+/// until the backfill ends, so no rate limit applies.
+pub(super) fn blocks_partition<H: Host>(replica: &dyn Replicated<H>) -> bool {
+    replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
 }
 
 /// How far the records from an offset on are here without a gap that others may have filled.

@@ -44,7 +44,7 @@ pub(crate) struct Copies {
     /// Missing records that nobody has any more, and a person has given up.
     pub(super) given_up: RefCell<BTreeMap<GroupId, Vec<(Offset, Offset)>>>,
     /// For each [`Lane`](super::fill::Lane) the group that is being filled, or was last; and whether one is.
-    pub(super) filled: [Cell<(GroupId, bool)>; 2],
+    pub(super) filled: [Cell<(GroupId, bool)>; 3],
     /// When the pieces that were fetched so far have had their time.
     pub(super) paced_until: Cell<Mono>,
 }
