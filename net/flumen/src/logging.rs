@@ -4,13 +4,18 @@
 //! In systemd's journal each line has its priority, by the prefix that sd-daemon(3) describes.
 
 use crate::config::LogFormat;
+use crate::print::escape;
 use flumen_model::{Code, Error, Result};
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::{FormatFields, Writer, debug_fn};
 
 /// Starts the log. `level` is `info` or a list such as `info,flumen_log=debug`.
 pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
@@ -24,10 +29,24 @@ pub(crate) fn start(level: &str, format: LogFormat) -> Result<()> {
     }
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log);
     let started = match format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).try_init(),
+        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).fmt_fields(text_fields()).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_current_span(false).try_init(),
     };
     started.map_err(|error| Error::new(Code::InvalidSetting, format!("the log cannot be started: {error}")))
+}
+
+/// The field format of the text log. The default one passes on the control characters of `%value` fields.
+fn text_fields() -> impl for<'a> FormatFields<'a> + Send + Sync + 'static {
+    debug_fn(write_field).delimited(" ")
+}
+
+fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = format!("{value:?}");
+    match field.name() {
+        "message" => writer.write_str(&escape::line(&value)),
+        name if name.starts_with("log.") => Ok(()),
+        name => write!(writer, "{}={}", name.trim_start_matches("r#"), escape::line(&value)),
+    }
 }
 
 /// Starts the log of a verb that is no node: warnings and errors, for people.
@@ -37,7 +56,7 @@ pub(crate) fn start_default() -> Result<()> {
 
 /// Says what is wrong with a node.
 pub(crate) fn complain(message: &str) {
-    Log { is_journal: is_journal() }.line(&Level::ERROR).say(&format!("error: {message}\n"));
+    Log { is_journal: is_journal() }.line(&Level::ERROR).say(&format!("error: {}\n", escape::lines(message)));
 }
 
 /// Whether standard error is the stream that systemd connects with its journal, and not one that was put in its place.
@@ -99,5 +118,27 @@ impl Write for Line {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read, Seek};
+    use std::sync::Arc;
+
+    #[test]
+    fn text_from_clients_stays_on_its_line_and_drives_no_terminal() {
+        let (file, name) = (Arc::new(tempfile::tempfile().unwrap()), "a\x1b[2J\nERROR forged");
+        let log =
+            tracing_subscriber::fmt().with_ansi(false).fmt_fields(text_fields()).with_writer(file.clone());
+        tracing::subscriber::with_default(
+            log.finish(),
+            || tracing::warn!(group = %name, count = 7, "lost {name}"),
+        );
+        let (mut file, mut text) = (&*file, String::new());
+        file.rewind().and_then(|()| file.read_to_string(&mut text)).unwrap();
+        assert_eq!(text.matches(char::is_control).collect::<String>(), "\n", "{text:?}");
+        assert!(text.ends_with("forged count=7\n"), "{text:?}");
     }
 }

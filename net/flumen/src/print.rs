@@ -1,6 +1,7 @@
 //! What goes to the terminal: answers on standard output, everything about the work on standard error. An answer is
 //! text for people or JSON for programs (`docs/json.md`), never both.
 
+pub(crate) mod escape;
 pub(crate) mod progress;
 pub(crate) mod table;
 pub(crate) mod units;
@@ -8,7 +9,7 @@ pub(crate) mod units;
 use crate::exit::Exit;
 use flumen_model::Error;
 use serde::Serialize;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 /// In which form answers are given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,15 +38,17 @@ impl Form {
     }
 }
 
-/// Prints to standard output. A reader that went away (`| head`) is no error.
+/// Prints to standard output: with control characters escaped on a terminal, unchanged for a program.
+/// A reader that went away (`| head`) is no error.
 pub(crate) fn out(text: &str) {
     let mut out = io::stdout().lock();
+    let text = if out.is_terminal() { escape::lines(text) } else { text.into() };
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
 /// Says a line about the work.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", escape::lines(line));
 }
 
 /// Says what is wrong.
@@ -62,7 +65,7 @@ pub(crate) fn fail(error: &Error) -> Exit {
 /// Whether a person at a terminal says yes.
 pub(crate) fn agrees(question: &str) -> bool {
     let mut answer = String::new();
-    if io::IsTerminal::is_terminal(&io::stdin()) {
+    if io::stdin().is_terminal() {
         let _ = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
     }
     ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())

@@ -1,5 +1,6 @@
 //! Tables for people: a line of titles, then rows, columns two spaces apart. Words stand left, numbers right. Pure.
 
+use super::escape;
 use std::fmt;
 
 /// On which side of its column a cell stands.
@@ -24,10 +25,10 @@ impl Table {
         Table { columns: columns.to_vec(), rows: Vec::new() }
     }
 
-    /// A row, with a cell for each column.
+    /// A row, with a cell for each column. Control characters are escaped.
     pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
         assert_eq!(cells.len(), self.columns.len(), "a row has a cell for each column");
-        self.rows.push(cells.into());
+        self.rows.push(cells.iter().map(|cell| escape::line(cell).into_owned()).collect());
     }
 
     fn width(&self, column: usize) -> usize {
