@@ -33,6 +33,37 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} leads replicas that stay behind on node {{ $labels.node }}: flumen cluster status"}
+      - alert: FlumenReplicasOutOfSync
+        expr: sum by (job, node) (flumen_replicas_out_of_sync) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Node {{ $labels.node }} has replicas outside the ISR; restart no other node: flumen cluster check"}
+      - alert: FlumenRetentionLowered
+        # The hold lasts one hour, and then the records are deleted.
+        expr: sum by (instance) (flumen_retention_held_bytes{reason="default_lowered"}) > 0
+        for: 0m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} will delete records within an hour because a default was lowered: its log has the command that keeps them"}
+      - alert: FlumenRetentionHeld
+        expr: sum by (instance, reason) (flumen_retention_held_bytes{reason!="default_lowered"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} holds back deletion ({{ $labels.reason }}), so its disk may fill: flumen cluster status"}
+      - alert: FlumenClockSkew
+        expr: abs(flumen_clock_skew_seconds) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The clock of {{ $labels.instance }} differs from the cluster's by over 10 s: check its time synchronization"}
+      - alert: FlumenConfigMismatch
+        expr: max by (job) (flumen_config_mismatches) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "The nodes have different topic defaults: flumen cluster status"}
+      - alert: FlumenFutureTimestamps
+        expr: sum by (instance) (flumen_partitions_with_future_timestamps) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has records stamped over an hour ahead, which delay retention: flumen topic describe"}
       - alert: FlumenSlowAcks
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(flumen_append_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

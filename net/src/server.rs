@@ -180,9 +180,6 @@ pub(crate) fn status_json<H: Host>(shard: &Shard<H>) -> String {
         "full": log.is_full(),
         "batch_bytes_max": shard.limits().batch_bytes_max,
     });
-    let cluster = crate::standing::of_shard(shard);
-    if !cluster.is_null() {
-        status["cluster"] = cluster;
-    }
+    crate::standing::add_to(&mut status, shard);
     status.to_string()
 }

@@ -1,7 +1,7 @@
-//! How a node stands in its cluster, as a part of what its shards say of themselves: each what it leads and who lags behind,
-//! shard 0 also the nodes and what the loss of one more would mean. Nothing of a node that is alone.
+//! The health part of a shard's status: corruption, retention, risky topic settings and, in a cluster, the partitions that it
+//! leads and the replicas that lag. Shard 0 adds the members and what the loss of one more node would mean.
 
-use flumen_engine::metadata::{Address, MetadataView, Node};
+use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
 use flumen_io::Host;
 use flumen_model::{GroupId, NodeId};
@@ -11,23 +11,61 @@ use std::collections::BTreeMap;
 /// Topics that are named at most.
 const TOPICS_NAMED_MAX: usize = 100;
 
-pub(crate) fn of_shard<H: Host>(shard: &Shard<H>) -> Value {
+/// Adds the keys of this file to a shard's status.
+pub(crate) fn add_to<H: Host>(status: &mut Value, shard: &Shard<H>) {
     let view = shard.view();
-    if !view.is_cluster() {
-        return Value::Null;
+    status["node_id"] = shard.node().0.into();
+    status["partitions_damaged"] =
+        shard.partitions().iter().filter(|one| one.damaged().is_some()).count().into();
+    let retention = shard.retention_status();
+    status["retention_held_bytes"] =
+        Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));
+    status["partitions_with_future_timestamps"] = retention.future_timestamp_partitions.into();
+    if shard.control().is_some() {
+        let min_insync = |topic: &Topic| shard.settings_of(topic).replicas_min();
+        status["min_insync_capped"] = topics(&view, |topic| min_insync(topic) > assigned(topic));
+        status["min_insync_all"] =
+            topics(&view, |topic| assigned(topic) > 1 && min_insync(topic) >= assigned(topic));
     }
+    if view.is_cluster() {
+        status["cluster"] = in_cluster(shard, &view);
+    }
+}
+
+/// The fewest replicas that a partition of the topic has.
+fn assigned(topic: &Topic) -> usize {
+    topic.partitions.iter().map(|partition| partition.wanted().len()).min().unwrap_or(1)
+}
+
+/// The number of topics that match, and the first of their names.
+fn topics(view: &MetadataView, matches: impl Fn(&Topic) -> bool) -> Value {
+    let names: Vec<&str> =
+        view.topics().filter(|topic| matches(topic)).map(|topic| topic.name.as_str()).collect();
+    json!({ "count": names.len(), "topics": names[..names.len().min(TOPICS_NAMED_MAX)] })
+}
+
+fn in_cluster<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
     let standing = shard.standing();
     let behind = standing.behind.iter().map(|(node, behind)| {
-        json!({ "node": node.0, "replicas": behind.replicas, "entries_max": behind.entries_max })
+        json!({
+            "node": node.0,
+            "replicas": behind.replicas,
+            "out_of_sync": behind.out_of_sync,
+            "entries_max": behind.entries_max,
+        })
     });
     let mut value = json!({
         "leads": standing.leads,
+        "available": standing.available,
+        "catching_up": standing.catching_up,
         "leaderless": standing.leaderless,
         "behind": behind.collect::<Vec<_>>(),
         "records_missing": shard.records_missing(),
     });
     if shard.control().is_some() {
-        value["whole"] = whole(shard, &view);
+        value["whole"] = whole(shard, view);
+        value["clock_skew_ms"] = standing.clock_skew_ms.into();
+        value["mismatches"] = standing.mismatches.iter().map(ToString::to_string).collect();
     }
     value
 }
@@ -38,7 +76,7 @@ fn whole<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
     let by_node = |counts: &BTreeMap<NodeId, usize>| {
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))
     };
-    let single = view.topics().filter(|topic| topic.partitions.iter().any(|partition| partition.is_single));
+    let single = topics(view, |topic| topic.partitions.iter().any(|partition| partition.is_single));
     let mut held: BTreeMap<NodeId, usize> = BTreeMap::new();
     view.partitions()
         .flat_map(|partition| &partition.replicas)
@@ -56,8 +94,8 @@ fn whole<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
         "moving": view.partitions().filter(|partition| partition.moving.is_some()).count(),
         "unfinalized": shard.unfinalized().map(Feature::what).collect::<Vec<_>>(),
         "replicas_missing": standing.replicas_missing,
-        "topics_with_one_replica":
-            single.take(TOPICS_NAMED_MAX).map(|topic| topic.name.as_str()).collect::<Vec<_>>(),
+        "topics_with_one_replica": single["topics"],
+        "topics_with_one_replica_count": single["count"],
     })
 }
 

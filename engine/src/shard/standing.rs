@@ -2,25 +2,41 @@
 //! people and metrics.
 
 use super::Shard;
+use super::fill::blocks_partition;
 use crate::metadata::node_of_state_replica;
-use crate::replicated::Replicated;
+use crate::replicated::{Replicated, Role};
+use crate::retention::Mismatch;
 use flumen_io::Host;
-use flumen_model::{GroupId, NodeId};
+use flumen_model::{GroupId, NodeId, UnixMillis};
+use flumen_replication::{Driver, ReplicaId};
 use std::collections::BTreeMap;
+
+/// Partitions that a scan visits before it yields the core.
+const SCAN_PARTITIONS: usize = 128;
 
 /// See the head of this file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardStanding {
     /// Partitions that are led here.
     pub leads: usize,
-    /// Partitions with a replica here that have no leader.
+    /// Those of them that are available: the leader has all records and hears from a majority.
+    pub available: usize,
+    /// Partitions with a replica here that have no leader, or are led here by a replica that cannot serve before its backfill ends.
     pub leaderless: usize,
-    /// By node: the replicas there of groups that are led here and that lack what is committed.
+    /// Replicas here that are still copying records from other nodes.
+    pub catching_up: usize,
+    /// By node: its replicas of the Raft groups led here that lack committed entries or are out of sync.
     pub behind: BTreeMap<NodeId, Behind>,
     /// Heartbeats and their answers that have left since the start.
     pub heartbeats: u64,
     /// On shard 0, whether it leads the metadata.
     pub controls: Option<bool>,
+    /// On shard 0, whether this node knows of no controller.
+    pub lacks_controller: bool,
+    /// On shard 0, the settings whose defaults differ between nodes.
+    pub mismatches: Vec<Mismatch>,
+    /// On shard 0, the milliseconds by which this node's clock is ahead of the cluster's median.
+    pub clock_skew_ms: Option<i64>,
 }
 
 /// Replicas that lack something.
@@ -28,6 +44,8 @@ pub struct ShardStanding {
 pub struct Behind {
     /// How many.
     pub replicas: usize,
+    /// How many of them are out of sync: silent, lagging by over an election timeout, copying records, or on a full or slow disk.
+    pub out_of_sync: usize,
     /// The most entries that one of them lacks.
     pub entries_max: u64,
 }
@@ -40,9 +58,35 @@ impl<H: Host> Shard<H> {
         if let Some(control) = &self.control {
             standing.add_followers(&control.metadata);
             standing.add_followers(&control.positions);
-            standing.controls = Some(self.leader_of(GroupId::METADATA) == Some(self.node));
+            let controller = self.leader_of(GroupId::METADATA);
+            standing.controls = Some(controller == Some(self.node));
+            standing.lacks_controller = controller.is_none();
+            control.with_retention_coordinator(|retention| {
+                let skews = retention.clock_skews(self.host.now(), UnixMillis(self.host.wall_ms()));
+                // Without another node's clock there is nothing to compare with.
+                standing.clock_skew_ms = skews.get(&self.node).copied().filter(|_| skews.len() > 1);
+                standing.mismatches = retention.mismatches();
+            });
         }
         standing
+    }
+
+    /// The nodes that are outside the ISR of each partition led here.
+    pub async fn out_of_sync(&self) -> Vec<(GroupId, NodeId)> {
+        let mut found = Vec::new();
+        for some in self.partitions().chunks(SCAN_PARTITIONS) {
+            for partition in some {
+                let driver = partition.driver().borrow();
+                let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { continue };
+                let node_of = |id| partition.place_of(id).map(|(node, _)| node);
+                // A replica that moves between two shards of one node is there twice.
+                let is_out = |node: &NodeId| !driver.caught_up().any(|id| node_of(id) == Some(*node));
+                let nodes = followers(driver).filter_map(node_of).filter(is_out);
+                found.extend(nodes.map(|node| (partition.group(), node)));
+            }
+            self.host.yield_now().await;
+        }
+        found
     }
 
     /// The nodes that vote on the metadata now, as far as this shard has them.
@@ -69,9 +113,12 @@ impl<H: Host> Shard<H> {
 
 impl ShardStanding {
     fn add<H: Host>(&mut self, replica: &dyn Replicated<H>) {
+        self.catching_up += usize::from(!replica.log().is_whole());
         if let Some(driver) = replica.driver().borrow().as_ref() {
-            self.leaderless += usize::from(driver.leader().is_none());
+            let serves = matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
+            self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));
             self.leads += usize::from(driver.is_leader());
+            self.available += usize::from(serves && driver.has_lease());
         }
         self.add_followers(replica);
     }
@@ -79,14 +126,21 @@ impl ShardStanding {
     fn add_followers<H: Host>(&mut self, replica: &dyn Replicated<H>) {
         let driver = replica.driver().borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return };
-        for id in driver.conf().members().filter(|id| *id != driver.id()) {
+        for id in followers(driver) {
             let matched = driver.matched(id).map_or(0, |matched| matched.0);
             let lacks = driver.commit().0.saturating_sub(matched);
-            if let (1.., Some((node, _))) = (lacks, replica.place_of(id)) {
+            // A replica that installed a snapshot has every entry, and still lacks the older records.
+            let is_out = !driver.caught_up().any(|member| member == id);
+            if let Some((node, _)) = replica.place_of(id).filter(|_| lacks > 0 || is_out) {
                 let behind = self.behind.entry(node).or_default();
                 behind.replicas += 1;
+                behind.out_of_sync += usize::from(is_out);
                 behind.entries_max = behind.entries_max.max(lacks);
             }
         }
     }
+}
+
+fn followers(leader: &Driver) -> impl Iterator<Item = ReplicaId> {
+    leader.conf().members().filter(|id| *id != leader.id())
 }

@@ -24,6 +24,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyAnswer)> {
         GroupImage MissingRecords Take SettleLent LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
         TakeShared SettleShared CountShared ResetShared Survey Elect Seize Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
+        OutOfSync
     }
 }
 

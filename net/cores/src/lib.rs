@@ -9,6 +9,7 @@ mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod hearsay;
+mod isr;
 mod leaders;
 mod lines;
 mod moves;
@@ -24,6 +25,7 @@ mod steward;
 pub use desk::readers::{NoteReader, READER_TOLD_EVERY};
 pub use desk::{Desk, REFUSED_WAIT};
 pub use fetching::{FetchBounds, Ticket, only};
+pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
 pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};

@@ -155,6 +155,7 @@ kinds! {
     23 Elect;
     24 Seize;
     25 Leaderships;
+    26 OutOfSync;
     27 EpochsAt;
     28 ExchangeDefaults;
     32 CreateTopic;

@@ -5,6 +5,7 @@
 use crate::NoteReader;
 use crate::desk::Desk;
 use crate::fetching::Ticket;
+use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
@@ -311,6 +312,7 @@ requests! {
     Elect(Elect) -> Vec<Result<()>>, by elect;
     Seize(Seize) -> (), by seize;
     Leaderships(Leaderships) -> LedThere, by leaderships;
+    OutOfSync(OutOfSync) -> OutOfSyncReport, by out_of_sync;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;
     // Of shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse, by exchange_defaults;

@@ -6,6 +6,7 @@ mod validation;
 
 use crate::desk::Desk;
 use crate::fetching::{Shared, Ticket};
+use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, Witness};
 use crate::nodes::Nodes;
 use crate::request::{AnyAnswer, AnyRequest, Request};
@@ -53,6 +54,8 @@ pub enum Message {
     },
     /// Who leads some groups now.
     Led(Witness, Vec<Leadership>),
+    /// All replicas of the cluster that are outside their partition's ISR.
+    OutOfSync(Replicas),
 }
 
 /// Somebody who waits for an answer of another core.
@@ -71,6 +74,7 @@ pub struct Router<H: Host> {
     send: Box<dyn Fn(usize, Message) -> bool>,
     desks: RefCell<BTreeMap<ShardId, Rc<Desk<H>>>>,
     leaders: Leaders,
+    pub(crate) isr: IsrReports,
     waiting: RefCell<Slab<Waiting>>,
     /// The way to other nodes, if there are any.
     pub(crate) nodes: OnceCell<Nodes>,
@@ -97,6 +101,7 @@ impl<H: Host> Router<H> {
             send: Box::new(send),
             desks: RefCell::default(),
             leaders: Leaders::default(),
+            isr: IsrReports::default(),
             waiting: RefCell::default(),
             nodes: OnceCell::new(),
             shared_fetches: RefCell::default(),
@@ -134,6 +139,7 @@ impl<H: Host> Router<H> {
         if shard.id() == CONTROLLER && !self.is_alone() {
             drop(self.host.spawn(Steward::new(self.clone(), desk.clone()).run()));
             drop(self.host.spawn(self.clone().listen_to_nodes(shard.clone())));
+            drop(self.host.spawn(self.clone().track_isr(shard.clone())));
         }
         self.desks.borrow_mut().insert(shard.id(), desk);
         drop(self.host.spawn(self.clone().spread_leaders(shard)));
@@ -155,6 +161,13 @@ impl<H: Host> Router<H> {
             let _ = (self.send)(core, Message::Led(witness, news.to_vec()));
         }
         self.leaders.learn(self.node(), witness, news);
+    }
+
+    pub(crate) fn publish_out_of_sync(&self, replicas: Replicas) {
+        for core in (0..self.cores).filter(|core| *core != self.core) {
+            let _ = (self.send)(core, Message::OutOfSync(replicas.clone()));
+        }
+        self.leaders.set_out_of_sync(replicas);
     }
 
     /// Who leads which group, as this core knows.
@@ -259,6 +272,7 @@ impl<H: Host> Router<H> {
             }
             Message::Found { ticket, bytes } => self.add_found(ticket, bytes),
             Message::Led(witness, news) => self.leaders.learn(self.node(), witness, &news),
+            Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
         }
     }
 

@@ -30,7 +30,7 @@ use topic::{SubscriptionCommand, TopicCommand};
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "flumen",
-    version,
+    version = env!("FLUMEN_VERSION"),
     about,
     long_about = "A durable log, on one node or replicated over several: topics of records, in order, on disk before they are acknowledged.",
     after_help = "Start with `flumen quickstart`. `flumen VERB --help` shows examples.",
@@ -85,7 +85,7 @@ pub(crate) enum Command {
     Subscription(SubscriptionCommand),
     /// Show what a running node is doing.
     Status,
-    /// Show the nodes of a cluster; balance, empty and remove them.
+    /// Show and check the nodes of a cluster; balance, empty and remove them.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Copy a running node or cluster into a directory that a node can start from.

@@ -1,11 +1,13 @@
-//! What an operator's tools ask over HTTP: `/metrics`, `/healthz`, `/readyz`. One thread of its own, off the data
-//! cores, with a runtime of its own; it never wakes a core and never touches records. docs/metrics.md describes the answers.
+//! What an operator's tools ask over HTTP: `/metrics`, `/healthz`, `/readyz`, `/clusterz`, `/restartz`. One thread of its own, off
+//! the data cores, with a runtime of its own; it never touches records, and only the last two paths wake a core.
+//! docs/metrics.md describes the answers.
 
 mod lag;
 mod metrics;
 mod pulse;
 mod scraper;
 
+use crate::health::{self, Question, Verdict};
 use bytes::Bytes;
 use flumen_model::{Error, Result};
 use flumen_node::Handle;
@@ -18,7 +20,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use scraper::{Health, Node, Scraper};
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -47,6 +49,10 @@ pub(crate) struct Door {
 struct Desk {
     /// The node, once it serves.
     node: OnceLock<Node>,
+    /// Its native address, once it serves.
+    native: OnceLock<SocketAddr>,
+    /// Held during a cluster check, so that only one runs at a time.
+    checking: Arc<Mutex<()>>,
     /// One look at the cores at a time: a second scraper waits for the first.
     scraper: Mutex<Scraper>,
 }
@@ -75,7 +81,13 @@ impl Door {
     }
 
     /// The node serves: from now on there is something to say.
-    pub(crate) fn show(&self, node: Arc<Handle>) {
+    pub(crate) fn show(&self, node: Arc<Handle>, mut native: SocketAddr) {
+        match native {
+            _ if !native.ip().is_unspecified() => {}
+            SocketAddr::V4(_) => native.set_ip(Ipv4Addr::LOCALHOST.into()),
+            SocketAddr::V6(_) => native.set_ip(Ipv6Addr::LOCALHOST.into()),
+        }
+        let _ = self.desk.native.set(native);
         let (node, watch) = Node::watched(node);
         drop(self.runtime.spawn(watch));
         let _ = self.desk.node.set(node);
@@ -135,12 +147,30 @@ impl Desk {
             "/healthz" => response(StatusCode::OK, TEXT, "ok\n".into()),
             "/readyz" => {
                 let Health { is_ready, reasons } = self.health().await;
-                let code = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-                let body = serde_json::json!({ "ready": is_ready, "reasons": reasons });
-                response(code, JSON, format!("{body}\n"))
+                probe_response(is_ready, &serde_json::json!({ "ready": is_ready, "reasons": reasons }))
             }
-            _ => response(StatusCode::NOT_FOUND, TEXT, "there are /metrics, /healthz and /readyz\n".into()),
+            path @ ("/clusterz" | "/restartz") => {
+                let question = if path == "/clusterz" { Question::Healthy } else { Question::Restart(None) };
+                let verdict = self.check(question).await.unwrap_or_else(Verdict::failed);
+                probe_response(verdict.ok, &serde_json::json!(verdict))
+            }
+            _ => {
+                let paths = "there are /metrics, /healthz, /readyz, /clusterz and /restartz\n";
+                response(StatusCode::NOT_FOUND, TEXT, paths.into())
+            }
         }
+    }
+
+    /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
+    async fn check(&self, question: Question) -> std::result::Result<Verdict, String> {
+        let native = self.native.get().ok_or("the node is starting")?.to_string();
+        let turn = self.checking.clone().lock_owned().await;
+        let checked = tokio::task::spawn_blocking(move || {
+            // Kept until the check ends, even if its client has gone.
+            let _turn = turn;
+            health::check(&native, question).map_err(|error| error.message.to_string())
+        });
+        checked.await.map_err(|error| format!("failed to run the check: {error}"))?
     }
 
     /// Whether the node should get clients now, and what is wrong with it.
@@ -152,6 +182,10 @@ impl Desk {
             Some(node) => self.scraper.lock().await.look(node).await,
         }
     }
+}
+
+fn probe_response(is_ok: bool, body: &serde_json::Value) -> Response<Full<Bytes>> {
+    response(if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, JSON, format!("{body}\n"))
 }
 
 fn response(code: StatusCode, kind: &'static str, body: String) -> Response<Full<Bytes>> {

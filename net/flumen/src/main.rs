@@ -5,6 +5,7 @@ mod cli;
 mod config;
 mod exit;
 mod fit;
+mod health;
 mod http;
 mod logging;
 mod machine;

@@ -278,7 +278,7 @@ fn run(config: &Config) -> Result<Exit> {
         return Ok(Exit::Ok);
     };
     if let Some(door) = &http {
-        door.show(running.handle.clone());
+        door.show(running.handle.clone(), native);
     }
     let kafka: Vec<String> = kafka.iter().map(ToString::to_string).collect();
     let kafka = if kafka.is_empty() { String::new() } else { format!(" kafka={}", kafka.join(",")) };

@@ -41,7 +41,7 @@ fn answer(cli: &Cli) -> Result<Exit> {
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,
         Command::Status => status::run(&servers()?, form)?,
-        Command::Cluster(command) => orders::run(command, &servers()?, form)?,
+        Command::Cluster(command) => return orders::run(command, &servers()?, form),
         Command::Produce(args) => return produce::run(args, &servers()?, form),
         Command::Consume(args) => return consume::run(args, &servers()?, form),
         Command::Check(args) => return check::check(args, form),

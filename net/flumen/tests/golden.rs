@@ -246,6 +246,7 @@ fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
         let new = ["2", "3", "4"].map(|node| member(&at(node), &["--join", &peer, "--rack", node]).0);
         says(&new[1], "topic alter live --partitions 4", "changed");
         says(&new[1], "cluster balance", "is balanced");
+        common::until("the cluster is healthy", || new[0].run(&["cluster", "check"]).status.success());
         says(&new[0], "cluster status", "any one node more may die");
         says(&new[0], "cluster drain 2", "node 2 is empty");
         says(&new[0], "cluster undrain 2", "node 2 takes part again");

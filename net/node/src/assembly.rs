@@ -143,7 +143,7 @@ async fn serve<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, lines
     common.observer.ready(listening);
     while !common.handle.is_stopped() {
         common.handle.beat(router.core());
-        report_if_wanted(host, &common.handle, &common.open, || stalls.shards()).await;
+        report_if_wanted(host, router, &common.handle, &common.open, || stalls.shards()).await;
         host.sleep(BEAT_EVERY).await;
     }
     if common.config.cluster.is_some() {
@@ -214,7 +214,7 @@ async fn open_doors<H: Host>(
 async fn other_core<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, lines: &Lines<H>) {
     let beating = Rc::new(Cell::new(true));
     let shards = Rc::new(RefCell::new(Vec::new()));
-    drop(host.spawn(beat(host.clone(), router.core(), common.clone(), beating.clone(), shards.clone())));
+    drop(host.spawn(beat(host.clone(), router.clone(), common.clone(), beating.clone(), shards.clone())));
     let mut stalls: Option<Stalls<H>> = None;
     while let Some(word) = lines.hear().await {
         match (word, &stalls) {
@@ -243,14 +243,14 @@ async fn other_core<H: Host>(host: &H, common: &Common, router: &Rc<Router<H>>, 
 
 async fn beat<H: Host>(
     host: H,
-    core: usize,
+    router: Rc<Router<H>>,
     common: Common,
     beating: Rc<Cell<bool>>,
     shards: Rc<RefCell<Vec<Rc<Shard<H>>>>>,
 ) {
     while beating.get() {
-        common.handle.beat(core);
-        report_if_wanted(&host, &common.handle, &common.open, || shards.borrow().clone()).await;
+        common.handle.beat(router.core());
+        report_if_wanted(&host, &router, &common.handle, &common.open, || shards.borrow().clone()).await;
         host.sleep(BEAT_EVERY).await;
     }
 }

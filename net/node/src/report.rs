@@ -1,22 +1,21 @@
 //! What a core says of itself when somebody wants figures: built on its own heartbeat, left where another thread picks
 //! it up. Nobody wakes a core for it, and no step of it holds the core for long.
 
+mod groups;
+
 use crate::Handle;
+use flumen_cores::Router;
 use flumen_engine::figures::Counts;
-use flumen_engine::positions::Positions;
-use flumen_engine::{Shard, ShardStanding};
+use flumen_engine::{RetentionStatus, Shard, ShardStanding};
 use flumen_io::Host;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
-use flumen_model::node::limits::GROUPS_SHOWN_MAX;
-use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
+use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Partitions that are looked at before others have a turn on the core.
 const PARTITIONS_SLICE: usize = 512;
-/// Positions that are looked at before others have a turn; each group counts as sixteen.
-const POSITIONS_SLICE: usize = 2048;
 
 /// One core at one moment.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +26,8 @@ pub struct CoreReport {
     pub groups: Vec<GroupReport>,
     /// All that there are.
     pub groups_count: usize,
+    /// Partitions that these groups may read and that have no replica on this node, as their leaders describe them.
+    pub remote_partitions: Vec<PartitionEnd>,
     /// Open connections of the whole node.
     pub connections: usize,
 }
@@ -50,6 +51,8 @@ pub struct ShardReport {
     pub journal_files_free: usize,
     /// Committed records that its replicas have yet to fetch from others.
     pub records_missing: u64,
+    /// What its last retention pass held back.
+    pub retention: RetentionStatus,
     /// What was spread, checkpointed and deleted.
     pub log: LogStats,
     /// Users' records are refused for want of space.
@@ -80,11 +83,16 @@ pub struct GroupReport {
     pub name: String,
     /// The next offset to read of each partition that it has committed.
     pub positions: Vec<(TopicId, PartitionNumber, Offset)>,
+    /// Partitions that it reads and has not committed yet.
+    pub uncommitted: Vec<(TopicId, PartitionNumber)>,
+    /// The number of partitions that it reads, without those of deleted topics.
+    pub partitions: usize,
 }
 
 /// Leaves a report of this core's shards if one is wanted.
 pub(crate) async fn report_if_wanted<H: Host>(
     host: &H,
+    router: &Router<H>,
     handle: &Handle,
     open: &AtomicUsize,
     shards: impl FnOnce() -> Vec<Rc<Shard<H>>>,
@@ -96,7 +104,7 @@ pub(crate) async fn report_if_wanted<H: Host>(
     let mut report = CoreReport { connections: open.load(Ordering::Relaxed), ..CoreReport::default() };
     for shard in shards() {
         report.shards.push(of_shard(host, &shard).await);
-        add_groups(host, &shard, &mut report).await;
+        groups::add(host, router, &shard, &mut report).await;
     }
     handle.leave_report(core, report);
 }
@@ -124,34 +132,10 @@ async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
         journal_files_live: journal.live_files(),
         records_missing: shard.records_missing(),
         journal_files_free: journal.free_files(),
+        retention: shard.retention_status(),
         log: log.stats(),
         is_full: log.is_full(),
         native: figures.native.counts(),
         kafka: figures.kafka.counts(),
-    }
-}
-
-async fn add_groups<H: Host>(host: &H, shard: &Shard<H>, report: &mut CoreReport) {
-    let Some(control) = shard.control() else { return };
-    // All nodes have them: who adds up what the nodes say counts everything once.
-    if shard.view().is_cluster() && shard.leader_of(GroupId::POSITIONS) != Some(shard.node()) {
-        return;
-    }
-    // Commits go on meanwhile; this stays as it is.
-    let all = control.positions.with(Positions::clone);
-    report.groups_count = all.len();
-    let mut looked = 0;
-    for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {
-        let mut positions = Vec::with_capacity(subscription.count());
-        looked += 16;
-        for (topic, number, position) in subscription.positions() {
-            positions.push((topic, number, position.offset));
-            looked += 1;
-            if looked >= POSITIONS_SLICE {
-                looked = 0;
-                host.yield_now().await;
-            }
-        }
-        report.groups.push(GroupReport { name: name.as_str().to_owned(), positions });
     }
 }

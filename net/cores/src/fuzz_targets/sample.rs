@@ -3,6 +3,7 @@
 use super::NOW;
 use crate::NoteReader;
 use crate::Ticket;
+use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
@@ -124,6 +125,7 @@ structs! {
     Ticket { node core number }
     Records { runs end }
     LedThere { version partitions }
+    OutOfSyncReport { version replicas }
     Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
     Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
     Take { ticket groups holder records_max bytes_max wait }
@@ -197,6 +199,7 @@ structs! {
 one_of! {
     bool: chance => false, true,;
     Survey: chance => Survey::Moving, Survey::Led, Survey::All,;
+    OutOfSync: chance => OutOfSync::Shard, OutOfSync::Node(Sample::draw(chance)),;
     Order: chance =>
         Order::Look, Order::Remove(Sample::draw(chance), true), Order::Move(Sample::draw(chance), Sample::draw(chance)),
         Order::Replicate(Sample::draw(chance), 3),;

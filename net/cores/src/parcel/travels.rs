@@ -3,6 +3,7 @@
 
 use super::{Opened, malformed};
 use crate::NoteReader;
+use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
 use crate::request::{
@@ -77,11 +78,11 @@ archived! {
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
-    Survey, Elect, Seize, Leaderships, Order, Reassign, NoteReader,
+    Survey, Elect, Seize, Leaderships, OutOfSync, Order, Reassign, NoteReader,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
-    Vec<Holding>, LedThere, Progress,
+    Vec<Holding>, LedThere, OutOfSyncReport, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStanding>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,

@@ -10,6 +10,16 @@ use flumen_model::{NodeId, ShardId};
 pub(crate) enum ClusterCommand {
     /// Show who leads, who lags behind, and what would stop if one more node died.
     Status,
+    /// Exit with 0 if the cluster is healthy, or if a node may restart now; else with 75.
+    #[command(after_help = "\
+Healthy means that every node responds, every partition is served and every replica is in sync. A node may restart when the
+cluster is healthy, or when all problems are confined to that node. Every node's native address must be reachable from here.
+
+Examples:
+  flumen cluster check
+  flumen cluster check --restart
+  flumen cluster check --restart 2")]
+    Check(CheckCluster),
     /// Spread replicas and leaders evenly over racks, nodes and cores, by count and by load.
     Balance {
         /// Begin no further move of the balance that is under way.
@@ -56,6 +66,14 @@ Examples:
         #[arg(long)]
         accept_loss: bool,
     },
+}
+
+/// `flumen cluster check`
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct CheckCluster {
+    /// Check whether this node may restart now [default: the node at --server].
+    #[arg(long, value_name = "NODE", value_parser = node)]
+    pub(crate) restart: Option<Option<NodeId>>,
 }
 
 /// Whether a verb stays until the cluster is done.

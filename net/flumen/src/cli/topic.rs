@@ -62,6 +62,9 @@ pub(crate) struct CreateTopic {
     /// How many partitions. Records of one key keep their order within one [default: the node's default_partitions].
     #[arg(short, long, value_name = "N")]
     pub(crate) partitions: Option<u32>,
+    /// How many replicas each partition has: 1, 3, or -1 to follow the cluster [default: the node's default_replicas].
+    #[arg(short, long, alias = "replication-factor", value_name = "N", allow_negative_numbers = true)]
+    pub(crate) replicas: Option<i16>,
     /// Make a queue: its records go once workers have done them. The same as --set queue=true
     #[arg(long)]
     pub(crate) queue: bool,

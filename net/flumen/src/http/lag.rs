@@ -3,7 +3,7 @@
 
 use flumen_engine::figures::unread;
 use flumen_model::{Offset, PartitionNumber, TopicId};
-use flumen_node::{CoreReport, PartitionEnd};
+use flumen_node::{CoreReport, GroupReport, PartitionEnd};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ pub(super) struct Lag {
     pub(super) records: u64,
     /// For how long the oldest of them has been there, as far as was looked.
     pub(super) time: Duration,
+    /// Partitions that the lag leaves out because their end is unknown.
+    pub(super) unknown_partitions: usize,
 }
 
 /// What is remembered from look to look.
@@ -36,34 +38,41 @@ impl Lags {
     /// The lag of every group at a moment, counted from any beginning.
     pub(super) fn look(&mut self, now: Duration, reports: &[CoreReport]) -> Vec<Lag> {
         let partitions = reports.iter().flat_map(|core| &core.shards).flat_map(|shard| &shard.partitions);
+        let partitions = partitions.chain(reports.iter().flat_map(|core| &core.remote_partitions));
         let partitions: BTreeMap<Place, &PartitionEnd> =
             partitions.map(|partition| ((partition.topic, partition.number), partition)).collect();
         let before = std::mem::take(&mut self.ends);
         let groups = || reports.iter().flat_map(|core| &core.groups);
-        for (topic, number, _) in groups().flat_map(|group| &group.positions) {
-            let place = (*topic, *number);
+        for (place, _) in groups().flat_map(next_offsets) {
             if let Some(partition) = partitions.get(&place).filter(|_| !self.ends.contains_key(&place)) {
                 let mut known = before.get(&place).cloned().unwrap_or_default();
                 remember(&mut known, now, partition.high_watermark);
                 self.ends.insert(place, known);
             }
         }
-        let lag = |group: &flumen_node::GroupReport| {
-            let (mut records, mut time) = (0, Duration::ZERO);
-            for (topic, number, position) in &group.positions {
-                let place = (*topic, *number);
+        let lag = |group: &GroupReport| {
+            let (mut records, mut time, mut measured) = (0, Duration::ZERO, 0);
+            for (place, position) in next_offsets(group) {
                 // A topic that was deleted meanwhile has no end.
                 let (Some(partition), Some(known)) = (partitions.get(&place), self.ends.get(&place)) else {
                     continue;
                 };
-                let (next, waiting) = unread(*position, partition.log_start, partition.high_watermark);
+                let (next, waiting) = unread(position, partition.log_start, partition.high_watermark);
                 records += waiting;
+                measured += 1;
                 time = time.max(age(known, now, next));
             }
-            Lag { group: group.name.clone(), records, time }
+            let unknown_partitions = group.partitions.saturating_sub(measured);
+            Lag { group: group.name.clone(), records, time, unknown_partitions }
         };
         groups().map(lag).collect()
     }
+}
+
+/// The next offset of each partition that a group reads. Without a commit, all of its records count.
+fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (Place, Offset)> {
+    let committed = group.positions.iter().map(|(topic, number, offset)| ((*topic, *number), *offset));
+    committed.chain(group.uncommitted.iter().map(|place| (*place, Offset(0))))
 }
 
 /// Notes where a partition ends now. Of an end that stays only the first and the last moment count.
@@ -131,13 +140,14 @@ mod tests {
             journal_files_live: 0,
             journal_files_free: 0,
             records_missing: 0,
+            retention: Default::default(),
             log: Default::default(),
             is_full: false,
             native: Default::default(),
             kafka: Default::default(),
         };
         let positions = vec![(topic, number, Offset(100))];
-        let group = flumen_node::GroupReport { name: "g".to_owned(), positions };
+        let group = GroupReport { name: "g".to_owned(), positions, uncommitted: Vec::new(), partitions: 1 };
         CoreReport { shards: vec![shard], groups: vec![group], ..CoreReport::default() }
     }
 
@@ -153,6 +163,19 @@ mod tests {
         assert_eq!(look(30, 0, 300), (200, seconds(20)));
         assert_eq!(look(40, 250, 300), (50, seconds(15)), "half of what came between the last two looks");
         assert_eq!(look(50, 300, 300), (0, Duration::ZERO), "nothing is left to read");
+    }
+
+    #[test]
+    fn partitions_without_a_commit_or_on_other_nodes_count_and_unknown_ones_are_reported() {
+        let mut report = report(0, 100);
+        let (topic, group) = (TopicId::INTERNAL, &mut report.groups[0]);
+        (group.uncommitted, group.partitions) =
+            (vec![(topic, PartitionNumber(1)), (topic, PartitionNumber(2))], 3);
+        let (log_start, high_watermark) = (Offset(30), Offset(1030));
+        report.remote_partitions =
+            vec![PartitionEnd { topic, number: PartitionNumber(1), log_start, high_watermark }];
+        let lag = Lags::default().look(seconds(1), &[report]).remove(0);
+        assert_eq!((lag.records, lag.unknown_partitions), (1000, 1));
     }
 
     #[test]

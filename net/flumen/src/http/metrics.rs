@@ -5,6 +5,7 @@ mod cluster;
 mod process;
 
 use super::lag::Lag;
+use flumen_engine::HoldReason;
 use flumen_engine::figures::{BUCKETS, Counts, Stage, Times};
 use flumen_node::{CoreReport, ShardReport};
 use prometheus_client::collector::Collector;
@@ -85,13 +86,22 @@ impl Collector for Families {
     }
 }
 
+/// The identity of this binary.
+#[derive(Clone, Copy)]
+pub(super) struct Build {
+    pub(super) version: &'static str,
+    pub(super) commit: &'static str,
+}
+
 /// All figures of a node that runs this release in such a process.
-pub(super) fn text(version: &str, usage: &Usage, cores: &[CoreReport], lags: &[Lag]) -> String {
-    let mut families = of_node(version, cores);
+pub(super) fn text(build: Build, usage: &Usage, cores: &[CoreReport], lags: &[Lag]) -> String {
+    let mut families = of_node(build, cores);
     families.extend(of_clients(cores));
     families.extend(of_groups(cores, lags));
     families.extend(of_shards(cores));
+    families.extend(of_retention(cores));
     families.extend(cluster::families(cores));
+    families.extend(cluster::agreement(cores));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(process::families(usage))));
     registry.sub_registry_with_prefix("flumen").register_collector(Box::new(Families(families)));
@@ -100,12 +110,17 @@ pub(super) fn text(version: &str, usage: &Usage, cores: &[CoreReport], lags: &[L
     text
 }
 
-fn of_node(version: &str, cores: &[CoreReport]) -> Vec<Family> {
-    let build = (vec![("version", version.to_owned())], Value::Gauge(1));
+fn of_node(Build { version, commit }: Build, cores: &[CoreReport]) -> Vec<Family> {
+    let build = (vec![("version", version.to_owned()), ("commit", commit.to_owned())], Value::Gauge(1));
     let connections = cores.iter().map(|core| core.connections).max();
     let connections = connections.map(|count| (Labels::new(), Value::Gauge(count as u64)));
     vec![
-        Family { name: "build_info", unit: None, help: "The release, as a label", rows: vec![build] },
+        Family {
+            name: "build_info",
+            unit: None,
+            help: "The release and its commit, as labels",
+            rows: vec![build],
+        },
         Family {
             name: "connections",
             unit: None,
@@ -203,7 +218,7 @@ fn of_groups(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
         Family {
             name: "group_lag",
             unit: Some(Unit::Other("records".to_owned())),
-            help: "Records that a group has not committed, of all partitions that it has positions in",
+            help: "Records that a group has not committed, of all partitions that it reads",
             rows: each(|lag| Value::Gauge(lag.records)),
         },
         Family {
@@ -211,6 +226,12 @@ fn of_groups(cores: &[CoreReport], lags: &[Lag]) -> Vec<Family> {
             unit: Some(Unit::Seconds),
             help: "For how long the oldest record that a group has not committed has been there",
             rows: each(|lag| Value::Seconds(lag.time.as_secs_f64())),
+        },
+        Family {
+            name: "group_lag_unknown_partitions",
+            unit: None,
+            help: "Partitions that a group's lag leaves out because their leader did not respond",
+            rows: each(|lag| Value::Gauge(lag.unknown_partitions as u64)),
         },
     ]
 }
@@ -273,6 +294,35 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
         each("segments_deleted", None, "Segments that retention or a trim deleted", |shard| {
             Value::Counter(shard.log.segments_deleted)
         }),
+    ]
+}
+
+fn of_retention(cores: &[CoreReport]) -> Vec<Family> {
+    let held = shards(cores).flat_map(|shard| {
+        HoldReason::ALL.map(|reason| {
+            let labels = vec![("shard", shard.shard.to_string()), ("reason", reason.name().to_owned())];
+            (labels, Value::Gauge(shard.retention.held_bytes.get(&reason).copied().unwrap_or(0)))
+        })
+    });
+    let future = shards(cores).map(|shard| {
+        (
+            vec![("shard", shard.shard.to_string())],
+            Value::Gauge(shard.retention.future_timestamp_partitions as u64),
+        )
+    });
+    vec![
+        Family {
+            name: "retention_held",
+            unit: Some(Unit::Bytes),
+            help: "Bytes of partitions led here whose deletion by retention is held back",
+            rows: held.collect(),
+        },
+        Family {
+            name: "partitions_with_future_timestamps",
+            unit: None,
+            help: "Partitions led here with a record stamped more than an hour ahead",
+            rows: future.collect(),
+        },
     ]
 }
 

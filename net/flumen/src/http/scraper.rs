@@ -2,7 +2,7 @@
 //! shown as it was last seen, and nobody waits for it.
 
 use super::lag::{Lag, Lags};
-use super::metrics::{self, Process};
+use super::metrics::{self, Build, Process};
 use super::pulse::Pulse;
 use flumen_node::{CoreReport, Handle};
 use std::sync::Arc;
@@ -97,21 +97,37 @@ impl Scraper {
             });
         }
         self.shown = self.lags.look(self.began.elapsed(), &self.reports);
-        let full = self.reports.iter().flat_map(|core| &core.shards).filter(|shard| shard.is_full);
-        let full = full.map(|shard| format!("shard {} refuses records: its disk is full", shard.shard));
-        let standings =
-            self.reports.iter().flat_map(|core| &core.shards).filter_map(|shard| shard.standing.as_ref());
-        let leaderless: usize = standings.map(|standing| standing.leaderless).sum();
-        let leaderless = (leaderless > 0)
-            .then(|| format!("partitions without a leader: {leaderless}; are most of their replicas away?"));
         let late = missing.iter().map(|core| format!("core {core} does not answer"));
-        Health { is_ready: missing.is_empty(), reasons: late.chain(full).chain(leaderless).collect() }
+        Health { is_ready: missing.is_empty(), reasons: late.chain(self.problems()).collect() }
+    }
+
+    /// Problems with which the node stays ready: it still serves what it can, and directs clients to other nodes.
+    fn problems(&self) -> Vec<String> {
+        let shards = || self.reports.iter().flat_map(|core| &core.shards);
+        let standings = || shards().filter_map(|shard| shard.standing.as_ref());
+        let full = shards().filter(|shard| shard.is_full);
+        let full = full.map(|shard| format!("shard {} refuses records: its disk is full", shard.shard));
+        let controller = standings().any(|standing| standing.lacks_controller).then(|| {
+            "no contact with a controller: this node is cut off, or most nodes are offline".to_owned()
+        });
+        let counts: [(&str, usize); 3] = [
+            ("partitions without a leader", standings().map(|standing| standing.leaderless).sum()),
+            ("replicas that are catching up", standings().map(|standing| standing.catching_up).sum()),
+            ("corrupt partitions", shards().map(|shard| shard.partitions_damaged).sum()),
+        ];
+        let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+        full.chain(controller).chain(counts.map(|(what, count)| format!("{what}: {count}"))).collect()
     }
 
     /// What was seen, for Prometheus.
     pub(super) fn metrics(&self) -> String {
         let usage = self.process.as_ref().map(Process::usage).unwrap_or_default();
-        metrics::text(env!("CARGO_PKG_VERSION"), &usage, &self.reports, &self.shown)
+        metrics::text(
+            Build { version: env!("CARGO_PKG_VERSION"), commit: env!("FLUMEN_COMMIT") },
+            &usage,
+            &self.reports,
+            &self.shown,
+        )
     }
 }
 

@@ -3,6 +3,24 @@
 use flumen_model::UnixMillis;
 use std::time::Duration;
 
+/// Shown for a value that could not be determined.
+pub(crate) const UNKNOWN: &str = "?";
+
+/// A value as text if it is known.
+pub(crate) fn if_known(is_known: bool, text: String) -> String {
+    if is_known { text } else { UNKNOWN.to_owned() }
+}
+
+/// `a, b, c, d, e and 295 more`, given the first names of `total`.
+pub(crate) fn names(first: &[String], total: u64) -> String {
+    const SHOWN_MAX: usize = 5;
+    let shown = &first[..first.len().min(SHOWN_MAX)];
+    match total.max(first.len() as u64) - shown.len() as u64 {
+        0 => shown.join(", "),
+        more => format!("{} and {} more", shown.join(", "), count(more)),
+    }
+}
+
 /// `1,234,567`
 pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// What may pass by itself is asked again for so long.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// After this time the user is told the cause.
+const NOTE_AFTER: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Groups described at once; a node takes a little more.
 const DESCRIBE_AT_ONCE: usize = 10_000;
@@ -52,11 +54,14 @@ pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) ->
 }
 
 fn patiently<R: Request>(connection: &mut RawConnection, request: &R) -> Result<R::Reply> {
-    let began = Instant::now();
+    let (began, mut is_noted) = (Instant::now(), false);
     loop {
         match connection.call(request) {
             Err(error) if error.kind() == Kind::Retry && began.elapsed() < PATIENCE => {
-                std::thread::sleep(AGAIN_AFTER)
+                if began.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
+                    crate::print::note(&format!("note: still waiting: {}", error.message));
+                }
+                std::thread::sleep(AGAIN_AFTER);
             }
             answer => return answer,
         }

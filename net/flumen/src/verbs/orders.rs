@@ -4,6 +4,7 @@
 use super::ask::{Ask, newest, settings};
 use super::{cluster, recover};
 use crate::cli::cluster::{ClusterCommand, MoveArgs, Wait};
+use crate::exit::Exit;
 use crate::print::{self, Form, progress, units};
 use flumen_client::Servers;
 use flumen_model::cluster::{Order, Progress};
@@ -30,11 +31,12 @@ struct Ended {
 }
 
 /// `flumen cluster …`
-pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Result<Exit> {
     let (order, wait) = match command {
-        ClusterCommand::Status => return cluster::run(servers, form),
+        ClusterCommand::Status => return cluster::run(servers, form).map(|()| Exit::Ok),
+        ClusterCommand::Check(args) => return cluster::check(*args, servers, form),
         ClusterCommand::Recover { lost, accept_loss } => {
-            return recover::run(servers, lost, *accept_loss, form);
+            return recover::run(servers, lost, *accept_loss, form).map(|()| Exit::Ok);
         }
         ClusterCommand::Balance { stop, wait } => {
             (if *stop { Order::StopBalance } else { Order::Balance }, *wait)
@@ -62,7 +64,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         let head = if ended.done { done(&order, &last) } else { format!("under way: {}", left(&last)) };
         [&[head], &ended.obstacles[..]].concat().join("\n") + "\n"
     });
-    Ok(())
+    Ok(Exit::Ok)
 }
 
 fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {

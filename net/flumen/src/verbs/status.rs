@@ -1,6 +1,8 @@
 //! `flumen status`: who the node is and what each of its shards is doing.
 
 use super::ask::Ask;
+use super::cluster::findings;
+use crate::health::{snapshot, warnings};
 use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
 use flumen_client::Servers;
@@ -12,10 +14,15 @@ use serde_json::Value;
 #[derive(Serialize)]
 struct Status {
     server: String,
+    /// The id of the cluster, or of a single node; the key's name is historical.
     node: String,
+    /// None from a release that does not report it.
+    node_id: Option<u64>,
     version: String,
     topics: usize,
     partitions: usize,
+    problems: Vec<String>,
+    warnings: Vec<String>,
     /// What each shard says of itself, by number.
     shards: Vec<Value>,
 }
@@ -24,24 +31,53 @@ struct Status {
 pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
     let mut ask = Ask::connect(servers)?;
     let topics = ask.topics()?;
-    let shards = (0..ask.hello().shards).map(|shard| of_shard(&mut ask, ShardId(shard)));
-    let shards = shards.collect::<Result<Vec<Value>>>()?;
+    let shards = of_shards(&mut ask)?;
     let status = Status {
         server: ask.server().to_owned(),
         node: ask.hello().node.to_string(),
+        node_id: snapshot::node_id(&shards),
         version: ask.hello().server_version.clone(),
         topics: topics.len(),
         partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
+        problems: problems(&shards),
+        warnings: warnings::of_nodes(&[&shards]),
         shards,
     };
     form.answer(&status, Status::text);
     Ok(())
 }
 
+/// The problems that a node can see by itself; `flumen cluster check` has those of all nodes.
+fn problems(shards: &[Value]) -> Vec<String> {
+    let view = snapshot::view(shards);
+    let counts = [
+        ("/cluster/leaderless", "partitions without a leader that serves"),
+        ("/cluster/records_missing", "records left to copy from other nodes"),
+        ("/partitions_damaged", "corrupt partitions"),
+    ];
+    let counts = counts.into_iter().filter_map(|(pointer, what)| {
+        let count = snapshot::total(shards, pointer);
+        (count > 0).then(|| format!("{what}: {}", units::count(count)))
+    });
+    let lacks_controller = !view.is_null() && view["controller"].is_null();
+    let controller =
+        lacks_controller.then(|| "no contact with a controller; see `flumen cluster status`".to_owned());
+    controller.into_iter().chain(counts).collect()
+}
+
+/// The status of every shard of the node.
+pub(super) fn of_shards(ask: &mut Ask) -> Result<Vec<Value>> {
+    (0..ask.hello().shards).map(|shard| of_shard(ask, ShardId(shard))).collect()
+}
+
 /// What a shard says of itself.
 pub(crate) fn of_shard(ask: &mut Ask, shard: ShardId) -> Result<Value> {
-    let json = ask.shard(shard, &StatusRequest {})?.json;
-    serde_json::from_str(&json).map_err(|error| {
+    parse(shard, &ask.shard(shard, &StatusRequest {})?.json)
+}
+
+/// Parses the status of a shard.
+pub(crate) fn parse(shard: ShardId, json: &str) -> Result<Value> {
+    serde_json::from_str(json).map_err(|error| {
         Error::new(Code::Unsupported, format!("the status of shard {shard} cannot be read: {error}"))
     })
 }
@@ -53,10 +89,12 @@ fn number(status: &Value, pointer: &str) -> Option<u64> {
 
 impl Status {
     fn text(&self) -> String {
-        let count =
-            |status: &Value, pointer: &str| number(status, pointer).map_or("-".to_owned(), units::count);
-        let bytes =
-            |status: &Value, pointer: &str| number(status, pointer).map_or("-".to_owned(), units::bytes);
+        let count = |status: &Value, pointer: &str| {
+            number(status, pointer).map_or(units::UNKNOWN.to_owned(), units::count)
+        };
+        let bytes = |status: &Value, pointer: &str| {
+            number(status, pointer).map_or(units::UNKNOWN.to_owned(), units::bytes)
+        };
         let mut table = Table::new(&[
             ("SHARD", Side::Right),
             ("PARTITIONS", Side::Right),
@@ -79,16 +117,23 @@ impl Status {
                 bytes(shard, "/journal/bytes"),
                 bytes(shard, "/spread_bytes"),
                 bytes(shard, "/cached_bytes"),
-                full.map_or("-", |full| if full { "FULL" } else { "free" }).to_owned(),
+                full.map_or(units::UNKNOWN, |full| if full { "FULL" } else { "free" }).to_owned(),
             ]);
         }
+        let name = match snapshot::view(&self.shards).is_null() {
+            true => self.node.clone(),
+            false => {
+                let id = self.node_id.map_or(units::UNKNOWN.to_owned(), |id| id.to_string());
+                format!("{id} of cluster {}", self.node)
+            }
+        };
         format!(
-            "node {} on {}, version {}\n{}, {}\n\n{table}",
-            self.node,
+            "node {name} on {}, version {}\n{}, {}\n{}\n{table}",
             self.server,
             self.version,
             units::counted(self.topics as u64, "topic"),
             units::counted(self.partitions as u64, "partition"),
+            findings(&self.problems, &self.warnings),
         )
     }
 }

@@ -4,7 +4,7 @@ use super::ask::{Ask, now};
 use super::queue::is_queue;
 use crate::cli::topic::{ResetSubscription, SubscriptionCommand};
 use crate::print::table::{Side, Table};
-use crate::print::{self, Form, units};
+use crate::print::{self, Form, escape, units};
 use flumen_client::Servers;
 use flumen_engine::figures::unread;
 use flumen_model::batch::Batches;
@@ -36,6 +36,8 @@ struct Listed {
     members: usize,
     readers: u32,
     lag_records: u64,
+    /// Partitions that the lag leaves out.
+    partitions_unavailable: usize,
     topics: BTreeSet<String>,
 }
 
@@ -44,6 +46,8 @@ struct Described {
     name: String,
     lag_records: u64,
     lag_seconds: f64,
+    /// Partitions that the lag leaves out.
+    partitions_unavailable: usize,
     positions: Vec<Lag>,
     members: Vec<String>,
     readers: u32,
@@ -63,6 +67,8 @@ struct Lag {
     /// None where nothing is committed.
     commit_time_ms: Option<i64>,
     metadata: String,
+    /// Without a leader, the partition's offsets and the lag are unknown and given as 0.
+    available: bool,
 }
 
 #[derive(Serialize)]
@@ -95,7 +101,9 @@ pub(crate) fn run(command: &SubscriptionCommand, servers: &Servers, form: Form) 
         SubscriptionCommand::Delete { name } => {
             check_unread(&mut ask, name)?;
             ask.node(&DeleteSubscriptionRequest { subscription: name.clone() })?;
-            form.answer(&Named { name: name.clone() }, |it| format!("deleted subscription {}\n", it.name));
+            form.answer(&Named { name: name.clone() }, |it| {
+                format!("deleted subscription {}\n", escape::line(&it.name))
+            });
             Ok(())
         }
     }
@@ -126,11 +134,13 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         let read = read_places(&topics, &positions, is_group);
         let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
         let lag_records = read.iter().map(|(_, _, one)| lag(one.group, positions.get(&one.group))).sum();
+        let is_available = |group| states.get(group).is_some_and(|state| state.error.is_none());
+        let partitions_unavailable = read.iter().filter(|(_, _, one)| !is_available(&one.group)).count();
         table.row([
             name.escape_debug().to_string(),
             members.len().to_string(),
             readers.to_string(),
-            units::count(lag_records),
+            units::if_known(partitions_unavailable == 0, units::count(lag_records)),
             Vec::from_iter(topics.clone()).join(","),
         ]);
         list.details.push(Listed {
@@ -138,6 +148,7 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
             members: members.len(),
             readers,
             lag_records,
+            partitions_unavailable,
             topics,
         });
     }
@@ -213,6 +224,7 @@ fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
         name: name.to_owned(),
         lag_records: lags.iter().map(|lag| lag.lag_records).sum(),
         lag_seconds: lags.iter().map(|lag| lag.lag_seconds).fold(0.0, f64::max),
+        partitions_unavailable: lags.iter().filter(|lag| !lag.available).count(),
         positions: lags,
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
@@ -267,6 +279,7 @@ fn lag(
         lag_seconds: age as f64 / 1000.0,
         commit_time_ms: position.map(|position| position.commit_time.0),
         metadata: position.map(|position| position.metadata.clone()).unwrap_or_default(),
+        available: state.error.is_none(),
     })
 }
 
@@ -301,20 +314,21 @@ impl Described {
             table.row([
                 lag.topic.clone(),
                 lag.partition.to_string(),
-                lag.offset.to_string(),
-                lag.high_watermark.to_string(),
-                units::count(lag.lag_records),
-                behind(lag.lag_records, lag.lag_seconds),
+                units::if_known(lag.available || lag.commit_time_ms.is_some(), lag.offset.to_string()),
+                units::if_known(lag.available, lag.high_watermark.to_string()),
+                units::if_known(lag.available, units::count(lag.lag_records)),
+                units::if_known(lag.available, behind(lag.lag_records, lag.lag_seconds)),
                 lag.commit_time_ms.map_or("never".to_owned(), |ms| units::time(UnixMillis(ms))),
             ]);
         }
-        let lag = units::counted(self.lag_records, "record");
+        let known = |text| units::if_known(self.partitions_unavailable == 0, text);
+        let lag = known(units::counted(self.lag_records, "record"));
         let members: String =
             self.members.iter().map(|member| format!("member {}\n", member.escape_debug())).collect();
         format!(
             "{}  lag {lag}, {} behind\n{members}\n{table}",
-            self.name,
-            behind(self.lag_records, self.lag_seconds)
+            escape::line(&self.name),
+            known(behind(self.lag_records, self.lag_seconds))
         )
     }
 }
@@ -395,6 +409,11 @@ fn within(
     let offset = ask.resolve(partition, args.to)?;
     let states = ask.describe([partition])?;
     let Some(state) = states.get(&partition.group) else { return Ok(offset) };
+    if state.error.is_some() {
+        let message =
+            format!("{}/{number} is unavailable: nothing was moved; see `flumen cluster status`", topic.name);
+        return Err(Error::new(Code::NotReady, message));
+    }
     if (state.log_start..=state.high_watermark).contains(&offset) {
         return Ok(offset);
     }

@@ -8,12 +8,13 @@ use crate::print::table::{Side, Table};
 use crate::print::{self, Form, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
-use flumen_model::node::limits::Limits;
+use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
 use flumen_model::node::topic::{Effective, TopicSettings};
-use flumen_model::{Code, Error, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, GroupDescription, GroupState,
-    GrowTopicRequest, PartitionMetadata, PartitionReplicas, ReplicasRequest, TopicMetadata, TrimRequest,
+    GrowTopicRequest, ListOffsetsRequest, OffsetOf, PartitionMetadata, PartitionReplicas, ReplicasRequest,
+    TopicMetadata, TrimRequest,
 };
 use serde::Serialize;
 
@@ -26,6 +27,8 @@ struct Listed {
     records: u64,
     bytes: u64,
     state: &'static str,
+    /// Partitions that `records` and `bytes` leave out.
+    partitions_unavailable: usize,
 }
 
 #[derive(Serialize)]
@@ -63,6 +66,9 @@ struct Partition {
     bytes: u64,
     state: &'static str,
     damaged_from: Option<u64>,
+    /// The first record that is stamped more than an hour ahead of this machine's clock.
+    future_offset: Option<u64>,
+    future_timestamp_ms: Option<i64>,
     #[serde(flatten)]
     placed: Option<Placed>,
 }
@@ -169,7 +175,8 @@ fn delete(ask: &mut Ask, args: &DeleteTopics, form: Form) -> Result<()> {
 fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
     let queue = args.queue.then(|| ("queue".to_owned(), "true".to_owned()));
     let set = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
-    let settings = queue.into_iter().chain(set).collect();
+    let replicas = args.replicas.map(|replicas| ("replication.factor".to_owned(), replicas.to_string()));
+    let settings = queue.into_iter().chain(replicas).chain(set).collect();
     let request =
         CreateTopicRequest { name: args.name.clone(), partitions: args.partitions.unwrap_or(1), settings };
     let by_default = match args.partitions {
@@ -232,6 +239,8 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
                 .map(|state| self::state(state))
                 .find(|state| *state != HEALTHY)
                 .unwrap_or(HEALTHY),
+            partitions_unavailable: topic.partitions.len()
+                - states.iter().filter(|state| state.error.is_none()).count(),
         }
     };
     let list = List { topics: topics.into_iter().map(listed).collect() };
@@ -247,8 +256,8 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
             table.row([
                 topic.name.clone(),
                 units::count(topic.partitions as u64),
-                units::count(topic.records),
-                units::bytes(topic.bytes),
+                units::if_known(topic.partitions_unavailable == 0, units::count(topic.records)),
+                units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
                 topic.state.to_owned(),
             ]);
         }
@@ -276,15 +285,26 @@ fn described(ask: &mut Ask, topic: &TopicMetadata) -> Result<Described> {
         .if_newest(&ReplicasRequest { topic: topic.name.clone() })?
         .map(|told| told.partitions)
         .unwrap_or_default();
-    let partitions = topic.partitions.iter().enumerate().map(|(number, partition)| Partition {
-        placed: placed.get(number).map(Placed::of),
-        ..Partition::of(number as u32, partition, states.get(&partition.group))
-    });
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for (number, partition) in topic.partitions.iter().enumerate() {
+        let mut shown = Partition::of(number as u32, partition, states.get(&partition.group));
+        shown.placed = placed.get(number).map(Placed::of);
+        if shown.records > 0 {
+            let of = OffsetOf::Time(UnixMillis(ask::now().0 + FUTURE_TIMESTAMP_MS));
+            // A partition that cannot be searched, such as a corrupt one, is still described.
+            if let Ok(found) = ask.shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })
+            {
+                shown.future_offset = found.offset.map(|offset| offset.0);
+                shown.future_timestamp_ms = found.offset.and(found.timestamp).map(|time| time.0);
+            }
+        }
+        partitions.push(shown);
+    }
     Ok(Described {
         name: topic.name.clone(),
         id: topic.id.to_string(),
         settings: settings(&topic.settings),
-        partitions: partitions.collect(),
+        partitions,
     })
 }
 
@@ -314,11 +334,12 @@ fn settings(set: &[(String, String)]) -> Vec<Setting> {
 }
 
 const HEALTHY: &str = "healthy";
+const UNAVAILABLE: &str = "unavailable";
 
 /// What a partition can do, in a word; the error's name when its shard cannot tell.
 pub(crate) fn state(description: &GroupDescription) -> &'static str {
     match (description.error, description.state) {
-        (Some(_), _) => "unavailable",
+        (Some(_), _) => UNAVAILABLE,
         (None, GroupState::Healthy) => HEALTHY,
         (None, GroupState::Damaged) => "damaged",
         (None, GroupState::Full) => "full",
@@ -340,8 +361,10 @@ impl Partition {
             high_watermark: state.map_or(0, |state| state.high_watermark.0),
             records: state.map_or(0, records),
             bytes: state.map_or(0, |state| state.bytes),
-            state: state.map_or("unavailable", self::state),
+            state: state.map_or(UNAVAILABLE, self::state),
             damaged_from: state.and_then(|state| state.damaged_from).map(|offset| offset.0),
+            future_offset: None,
+            future_timestamp_ms: None,
             placed: None,
         }
     }
@@ -375,14 +398,15 @@ impl Described {
             ("STATE", Side::Left),
         ]);
         for partition in &self.partitions {
+            let known = |text| units::if_known(partition.state != UNAVAILABLE, text);
             partitions.row([
                 partition.partition.to_string(),
                 partition.shard.to_string(),
                 partition.group.to_string(),
-                partition.log_start.to_string(),
-                partition.high_watermark.to_string(),
-                units::count(partition.records),
-                units::bytes(partition.bytes),
+                known(partition.log_start.to_string()),
+                known(partition.high_watermark.to_string()),
+                known(units::count(partition.records)),
+                known(units::bytes(partition.bytes)),
                 match partition.damaged_from {
                     Some(offset) => format!("damaged from offset {offset}"),
                     None => {
@@ -392,7 +416,23 @@ impl Described {
                 },
             ]);
         }
-        format!("{}  {}\n\n{settings}\n{partitions}", self.name, self.id)
+        format!("{}  {}\n\n{settings}\n{partitions}{}", self.name, self.id, self.future_timestamps())
+    }
+
+    fn future_timestamps(&self) -> String {
+        let record = |one: &Partition| {
+            let time = units::time(UnixMillis(one.future_timestamp_ms?));
+            Some(format!("partition {} offset {} ({time})", one.partition, one.future_offset?))
+        };
+        let records: Vec<String> = self.partitions.iter().filter_map(record).collect();
+        if records.is_empty() {
+            return String::new();
+        }
+        format!(
+            "\nwarning: records stamped over an hour ahead delay retention: {}\n\
+             set message.timestamp.after.max.ms on the topic to refuse such records\n",
+            units::names(&records, records.len() as u64)
+        )
     }
 }
 

@@ -7,6 +7,7 @@ mod common;
 
 mod addresses;
 mod backup;
+mod catch_up;
 mod client;
 mod disks;
 mod features;

@@ -3,6 +3,7 @@
 use super::{Family, Labels, Value};
 use flumen_engine::Behind;
 use flumen_node::{CoreReport, ShardReport, ShardStanding};
+use prometheus_client::registry::Unit;
 
 pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
     let shards = || {
@@ -24,6 +25,9 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
         Family { name, unit: None, help, rows: rows.collect() }
     };
     let controls = shards().filter_map(|(_, standing)| standing.controls);
+    let records_missing = super::shards(cores).filter(|shard| shard.standing.is_some());
+    let records_missing = records_missing
+        .map(|shard| (vec![("shard", shard.shard.to_string())], Value::Gauge(shard.records_missing)));
     vec![
         each("partitions_led", "Partitions that this node leads", |standing| standing.leads),
         each("partitions_without_leader", "Partitions with a replica here that nobody leads", |standing| {
@@ -34,16 +38,53 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
             "Replicas on another node that lack committed records of partitions that are led here",
             |behind| behind.replicas as u64,
         ),
+        behind("replicas_out_of_sync", "Those of these replicas that are outside the ISR", |behind| {
+            behind.out_of_sync as u64
+        }),
         behind(
             "replica_lag_entries",
             "The most committed entries that one of these replicas lacks",
             |behind| behind.entries_max,
         ),
+        each(
+            "replicas_catching_up",
+            "Replicas here that are still copying records from other nodes",
+            |standing| standing.catching_up,
+        ),
+        Family {
+            name: "catch_up_remaining_records",
+            unit: None,
+            help: "Records that these replicas have left to copy",
+            rows: records_missing.collect(),
+        },
         Family {
             name: "controller",
             unit: None,
             help: "1 on the node that makes changes of the metadata",
             rows: controls.map(|controls| (Labels::new(), Value::Gauge(controls.into()))).collect(),
+        },
+    ]
+}
+
+/// How this node's clock and configuration compare with the other nodes'.
+pub(super) fn agreement(cores: &[CoreReport]) -> Vec<Family> {
+    let first =
+        super::shards(cores).filter_map(|shard| shard.standing.as_ref()).find(|one| one.controls.is_some());
+    let skew = first.and_then(|standing| standing.clock_skew_ms).map(|ms| Value::Seconds(ms as f64 / 1e3));
+    let mismatches = first.map(|standing| Value::Gauge(standing.mismatches.len() as u64));
+    let rows = |value: Option<Value>| value.into_iter().map(|value| (Labels::new(), value)).collect();
+    vec![
+        Family {
+            name: "clock_skew",
+            unit: Some(Unit::Seconds),
+            help: "How far this node's clock is ahead of the cluster's median",
+            rows: rows(skew),
+        },
+        Family {
+            name: "config_mismatches",
+            unit: None,
+            help: "Settings whose defaults differ between nodes",
+            rows: rows(mismatches),
         },
     ]
 }

@@ -1,13 +1,14 @@
 //! The exposition byte for byte, and that the document and the dashboard speak of what there is.
 
 use super::*;
-use flumen_engine::{Behind, ShardStanding};
+use flumen_engine::{Behind, RetentionStatus, ShardStanding};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
 use flumen_model::{Code, Error, NodeId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+const BUILD: Build = Build { version: "1.2.3", commit: "abc1234" };
 const GOLDEN: &str = include_str!("golden.txt");
 const DOCUMENT: &str = include_str!("../../../../../docs/metrics.md");
 const ALERTS: &str = include_str!("../../../../../systemd/prometheus-alerts.yml");
@@ -30,14 +31,23 @@ fn shard(number: u16) -> ShardReport {
         standing: Some(ShardStanding {
             heartbeats: 0,
             leads: 2,
+            available: 2,
             leaderless: 1,
-            behind: BTreeMap::from([(NodeId(3), Behind { replicas: 4, entries_max: 5 })]),
+            catching_up: 6,
+            lacks_controller: false,
+            mismatches: Vec::new(),
+            clock_skew_ms: (number == 0).then_some(-1500),
+            behind: BTreeMap::from([(NodeId(3), Behind { replicas: 4, out_of_sync: 3, entries_max: 5 })]),
             controls: (number == 0).then_some(true),
         }),
         journal: Stats { writes: 1, appends: 2, bytes: 8192, padding: 100, ..Stats::default() },
         journal_files_live: 3,
         journal_files_free: 5,
-        records_missing: 0,
+        records_missing: 70,
+        retention: RetentionStatus {
+            held_bytes: BTreeMap::from([(HoldReason::Clock, 15)]),
+            future_timestamp_partitions: 16,
+        },
         log: LogStats {
             spread_bytes: 11,
             written_once_bytes: 7,
@@ -59,7 +69,12 @@ fn example() -> String {
         connections: 4,
         ..CoreReport::default()
     };
-    let lag = Lag { group: "billing".to_owned(), records: 9, time: Duration::from_millis(1500) };
+    let lag = Lag {
+        group: "billing".to_owned(),
+        records: 9,
+        time: Duration::from_millis(1500),
+        unknown_partitions: 2,
+    };
     let usage = Usage {
         cpu_seconds: Some(12.5),
         open_fds: Some(40),
@@ -69,7 +84,7 @@ fn example() -> String {
         start_seconds: Some(1.75e9),
         threads: Some(7),
     };
-    text("1.2.3", &usage, &[core(0), core(1)], &[lag])
+    text(BUILD, &usage, &[core(0), core(1)], &[lag])
 }
 
 fn is_metric(word: &&str) -> bool {
@@ -88,7 +103,7 @@ fn the_exposition_is_the_same_byte_for_byte() {
 
 #[test]
 fn a_node_that_starts_shows_its_release_and_nothing_made_up() {
-    let text = text("1.2.3", &Usage::default(), &[], &[]);
+    let text = text(BUILD, &Usage::default(), &[], &[]);
     assert_eq!(names(&text), BTreeSet::from(["flumen_build_info"]), "{text}");
 }
 

@@ -1,7 +1,11 @@
 //! The operators' door of a real node: what was produced shows in its metrics, and its health has an address.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+#[path = "../common/mod.rs"]
 mod common;
+
+mod cluster;
+mod groups;
 
 use common::{Node, said, start_command, start_command_with};
 use std::io::{Read, Write};
@@ -15,6 +19,11 @@ fn ask(address: &str, request: &str) -> (u16, String) {
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// The address of a node's HTTP listener.
+fn http_of(node: &Node) -> &str {
+    node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap()
 }
 
 /// The value of a sample.
@@ -42,7 +51,7 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     command.args(["--http", "127.0.0.1:0"]);
     let node = Node::try_run(command, directory.path()).unwrap();
-    let http = node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
+    let http = http_of(&node);
     // On another shard than the groups: what several cores know is put together.
     node.ok(&["topic", "create", "orders", "--partitions", "2"]);
     node.produce(&["orders"], "one\ntwo\nthree\n");
@@ -68,6 +77,15 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
     assert!(open > 10.0 && open <= value(&metrics, "process_max_fds"), "{open}");
     assert!(value(&metrics, "process_cpu_seconds_total") > 0.0);
 
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("FLUMEN_COMMIT"));
+    assert_eq!(
+        value(&metrics, &format!("flumen_build_info{{version=\"{version}\",commit=\"{commit}\"}}")),
+        1.0
+    );
+    let printed = node.ok(&["--version"]);
+    assert!(printed.contains(version) && printed.contains(commit), "{printed}");
+
+    assert_eq!((ask(http, "GET /clusterz").0, ask(http, "GET /restartz").0), (200, 200));
     assert_eq!(ask(http, "GET /healthz"), (200, "ok\n".to_owned()));
     ask_until(http, "GET /readyz", |status, health| {
         (status, health) == (200, "{\"ready\":true,\"reasons\":[]}\n")
@@ -88,8 +106,12 @@ fn a_node_whose_disk_is_full_stays_ready_for_readers_and_says_why_it_takes_no_re
     let mut command = start_command_with(directory.path(), "127.0.0.1:0", 1, &settings);
     command.args(["--http", "127.0.0.1:0"]);
     let node = Node::try_run(command, directory.path()).unwrap();
-    let http = node.ready_line.split(' ').find_map(|word| word.strip_prefix("http=")).unwrap();
+    let http = http_of(&node);
     let full = "{\"ready\":true,\"reasons\":[\"shard 0 refuses records: its disk is full\"]}\n";
     // The free space is first looked at in the background.
     ask_until(http, "GET /readyz", |status, health| (status, health) == (200, full));
+    assert_eq!(
+        (ask(http, "GET /clusterz").0, node.run(&["cluster", "check"]).status.code()),
+        (503, Some(75))
+    );
 }

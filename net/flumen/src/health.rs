@@ -1,0 +1,153 @@
+//! The health check behind `flumen cluster check`, `/clusterz` and `/restartz`. It fails safe: a node that cannot be reached
+//! counts as down.
+
+pub(crate) mod snapshot;
+pub(crate) mod warnings;
+
+use crate::print::units::counted;
+use flumen_model::{Code, Error, NodeId, Result};
+use serde::Serialize;
+use snapshot::{Cluster, Node, total, view};
+
+/// A condition that makes the cluster unhealthy, and that ends with time or a repair.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    /// The node to which it is confined. Restarting that node cannot make it worse.
+    pub(crate) node: Option<u64>,
+    pub(crate) text: String,
+}
+
+/// The question that a check answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    /// Is the cluster healthy?
+    Healthy,
+    /// May this node restart now? Without an id: the node that is asked.
+    Restart(Option<NodeId>),
+}
+
+/// The result of a check, as JSON shows it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Verdict {
+    /// The answer to the question.
+    pub(crate) ok: bool,
+    pub(crate) healthy: bool,
+    /// The node that the restart question is about.
+    pub(crate) node: Option<u64>,
+    pub(crate) problems: Vec<String>,
+    /// Risks that waiting does not remove. They never fail a check.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Verdict {
+    /// The verdict of a check that could not run.
+    pub(crate) fn failed(reason: String) -> Verdict {
+        Verdict { ok: false, healthy: false, node: None, problems: vec![reason], warnings: Vec::new() }
+    }
+}
+
+/// Answers a question through the node at a native address. Blocks until every node has responded or timed out.
+pub(crate) fn check(address: &str, question: Question) -> Result<Verdict> {
+    let own = snapshot::poll(address)?;
+    Cluster::gather(&own).unwrap_or_else(|| single_node(own)).verdict(question)
+}
+
+/// A single node as a cluster of one.
+fn single_node(shards: Vec<serde_json::Value>) -> Cluster {
+    let id = u64::from(NodeId::FIRST.0);
+    let stop_with = [(id.to_string(), total(&shards, "/partitions"))].into();
+    let mut node = Node { node: id, votes: true, ..Node::default() };
+    node.add_own_status(shards);
+    let this = Some(id);
+    Cluster {
+        controller: this,
+        coordinator: this,
+        asked: this,
+        stop_with,
+        nodes: vec![node],
+        ..Cluster::default()
+    }
+}
+
+impl Cluster {
+    fn verdict(&self, question: Question) -> Result<Verdict> {
+        let node = match question {
+            Question::Healthy => None,
+            Question::Restart(named) => Some(self.member(named)?),
+        };
+        let problems = self.problems();
+        let mut warnings = self.warnings();
+        warnings.extend(node.into_iter().flat_map(|node| warnings::of_restart(self, node)));
+        Ok(Verdict {
+            ok: problems.iter().all(|problem| node.is_some() && problem.node == node),
+            healthy: problems.is_empty(),
+            node,
+            problems: problems.into_iter().map(|problem| problem.text).collect(),
+            warnings,
+        })
+    }
+
+    fn member(&self, named: Option<NodeId>) -> Result<u64> {
+        let id = named.map(|node| node.0.into()).or(self.asked).ok_or_else(|| {
+            let message = "this node's release does not report its id: name the node, as in `--restart 2`";
+            Error::new(Code::InvalidRequest, message)
+        })?;
+        self.nodes.iter().any(|node| node.node == id).then_some(id).ok_or_else(|| {
+            let message = format!("the cluster has no node {id}; `flumen cluster status` lists its nodes");
+            Error::new(Code::InvalidRequest, message)
+        })
+    }
+
+    /// Everything that makes the cluster unhealthy.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let unavailable = self.unavailable.max(self.stopped);
+        let general = [
+            self.controller.is_none().then(|| {
+                "no controller is known: a majority of the voting nodes must run and reach each other"
+                    .to_owned()
+            }),
+            (self.controller.is_some() && self.coordinator.is_none())
+                .then(|| "no group coordinator is known".to_owned()),
+            (unavailable > 0)
+                .then(|| format!("no reachable node serves {}", counted(unavailable, "partition"))),
+            (self.moving > 0).then(|| format!("reassigning {}", counted(self.moving, "partition"))),
+        ];
+        let general = general.into_iter().flatten().map(|text| Problem { node: None, text });
+        let members = self.nodes.iter().filter(|node| node.state != "lost");
+        let of_nodes = members.flat_map(|node| {
+            let problem =
+                |text| Problem { node: Some(node.node), text: format!("node {} {text}", node.node) };
+            node.problems(self.controller.is_some()).into_iter().map(problem)
+        });
+        general.chain(of_nodes).collect()
+    }
+}
+
+impl Node {
+    fn problems(&self, has_controller: bool) -> Vec<String> {
+        if self.shards.is_empty() {
+            return vec![match &self.native {
+                Some(address) if !self.away => format!("does not respond at {address}"),
+                _ => "is offline: start it, or remove it with `flumen cluster remove`".to_owned(),
+            }];
+        }
+        let view = view(&self.shards);
+        let is_cut_off = self.away || (has_controller && !view.is_null() && view["controller"].is_null());
+        let corrupt = total(&self.shards, "/partitions_damaged");
+        let to_copy = match self.records_missing {
+            0 => String::new(),
+            records => format!(", with {} left to copy", counted(records, "record")),
+        };
+        let problems = [
+            is_cut_off.then(|| "runs, but has no contact with the controller".to_owned()),
+            (self.out_of_sync > 0)
+                .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),
+            self.full.then(|| "has a full disk: free some space".to_owned()),
+            (corrupt > 0).then(|| format!("has {}: see its log", counted(corrupt, "corrupt replica"))),
+        ];
+        problems.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

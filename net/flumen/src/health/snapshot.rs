@@ -1,0 +1,245 @@
+//! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing is cached, and nodes
+//! of earlier releases take part with the keys that they have.
+
+use crate::verbs::ask::settings;
+use crate::verbs::status::parse;
+use flumen_client::Settings;
+use flumen_client::blocking::RawConnection;
+use flumen_model::{Result, ShardId};
+use flumen_wire::StatusRequest;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A node that takes longer to accept a connection, or to respond, counts as unreachable.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Leaders of release 0.1.0 do not report their ISR. Their followers count as out of sync beyond this lag.
+const IN_FLIGHT_ENTRIES_MAX: u64 = 100;
+
+/// A cluster as its nodes report it. The serialized fields are those of `cluster status --json`.
+#[derive(Serialize, Default)]
+pub(crate) struct Cluster {
+    pub(crate) id: String,
+    pub(crate) controller: Option<u64>,
+    pub(crate) coordinator: Option<u64>,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) partitions: u64,
+    /// Partitions that are known to take no writes.
+    pub(crate) stopped: u64,
+    /// Partitions that no responding node serves: the stopped ones, and those led by an unreachable node.
+    pub(crate) unavailable: u64,
+    /// By node: partitions that would lose their majority if it died now.
+    pub(crate) stop_with: BTreeMap<String, u64>,
+    /// Topics that asked for one replica: they stop with its node. The first 100.
+    pub(crate) topics_with_one_replica: Vec<String>,
+    #[serde(skip)]
+    pub(crate) topics_with_one_replica_count: u64,
+    /// By node: partitions whose acked records only its disk is sure to have.
+    pub(crate) lost_with: BTreeMap<String, u64>,
+    /// Partitions that are being reassigned.
+    pub(crate) moving: u64,
+    /// Features of this release that the cluster has not turned on.
+    pub(crate) unfinalized: Vec<String>,
+    /// The settings whose defaults differ between nodes, a sentence for each.
+    pub(crate) mismatches: BTreeSet<String>,
+    /// By reason: bytes whose deletion by retention is held back.
+    pub(crate) retention_held_bytes: BTreeMap<String, u64>,
+    /// The node that was asked first, if its release reports that.
+    #[serde(skip)]
+    pub(crate) asked: Option<u64>,
+}
+
+#[derive(Serialize, Default)]
+pub(crate) struct Node {
+    pub(crate) node: u64,
+    pub(crate) away: bool,
+    /// Active, draining, leaving or lost.
+    pub(crate) state: String,
+    /// On the metadata and the committed offsets.
+    pub(crate) votes: bool,
+    pub(crate) rack: String,
+    pub(crate) replicas: u64,
+    pub(crate) native: Option<String>,
+    pub(crate) kafka: Vec<String>,
+    /// Partitions that it leads; unknown while it does not respond.
+    pub(crate) leads: Option<u64>,
+    /// Its replicas that lack anything, and the most entries that one of them lacks.
+    pub(crate) behind: u64,
+    pub(crate) entries_behind_max: u64,
+    /// Its replicas that are outside the ISR, those of the metadata and the committed offsets included.
+    pub(crate) out_of_sync: u64,
+    /// Records that it still has to copy from other nodes.
+    pub(crate) records_missing: u64,
+    /// Its disk takes no more records.
+    pub(crate) full: bool,
+    /// How far its clock is ahead of the cluster's median, if it knows.
+    pub(crate) clock_skew_ms: Option<i64>,
+    /// The status of each of its shards; empty if it did not respond.
+    #[serde(skip)]
+    pub(crate) shards: Vec<Value>,
+}
+
+/// The status of every shard of the node at a native address.
+pub(crate) fn poll(address: &str) -> Result<Vec<Value>> {
+    let settings = Settings { connect_timeout: NODE_TIMEOUT, request_timeout: NODE_TIMEOUT, ..settings() };
+    let status = |shard| {
+        let mut connection = RawConnection::connect_with(address, Some(ShardId(shard)), &settings)?;
+        let json = connection.call(&StatusRequest {})?.json;
+        parse(ShardId(shard), &json).map(|status| (connection.hello().shards, status))
+    };
+    let (shards, first) = status(0)?;
+    std::iter::once(Ok(first)).chain((1..shards).map(|shard| Ok(status(shard)?.1))).collect()
+}
+
+/// A number in a status; 0 if the node's release does not report it.
+pub(crate) fn number(value: &Value, pointer: &str) -> u64 {
+    value.pointer(pointer).and_then(Value::as_u64).unwrap_or(0)
+}
+
+/// The sum of a number over shards.
+pub(crate) fn total(shards: &[Value], pointer: &str) -> u64 {
+    shards.iter().map(|shard| number(shard, pointer)).sum()
+}
+
+/// The elements of a list in a status.
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// A list of strings in a status.
+pub(crate) fn words(value: &Value) -> Vec<String> {
+    items(value).filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// The bytes that retention holds back on some shards, by reason.
+pub(crate) fn held_bytes<'a>(shards: impl Iterator<Item = &'a Value>) -> BTreeMap<String, u64> {
+    let mut held = BTreeMap::new();
+    for (reason, bytes) in shards.filter_map(|shard| shard["retention_held_bytes"].as_object()).flatten() {
+        *held.entry(reason.clone()).or_default() += number(bytes, "");
+    }
+    held
+}
+
+/// A node's view of the whole cluster; null for a single node.
+pub(crate) fn view(shards: &[Value]) -> &Value {
+    shards.first().map_or(&Value::Null, |first| &first["cluster"]["whole"])
+}
+
+/// A node's id, if its release reports it.
+pub(crate) fn node_id(shards: &[Value]) -> Option<u64> {
+    shards.first()?["node_id"].as_u64()
+}
+
+impl Cluster {
+    /// Polls the other members in parallel, given the status of one node. `None` if that is a single node.
+    pub(crate) fn gather(own: &[Value]) -> Option<Cluster> {
+        let known = Cluster::of(Some(view(own)).filter(|view| !view.is_null())?);
+        // Without a controller, this node's record of the offline nodes may be stale.
+        let others = known.nodes.iter().filter(|node| !node.away || known.controller.is_none());
+        let others = others.filter(|node| Some(node.node) != node_id(own));
+        let responses = std::thread::scope(|scope| {
+            let polls: Vec<_> =
+                others.map(|node| (node.node, scope.spawn(|| poll(node.native.as_deref()?).ok()))).collect();
+            polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
+        });
+        Some(Cluster::merge(own, responses))
+    }
+
+    /// Merges the status of the node that was asked with the responses from the members' addresses.
+    pub(crate) fn merge(own: &[Value], mut responses: BTreeMap<u64, Vec<Value>>) -> Cluster {
+        // A wrong advertised address may lead to another node, or another cluster.
+        responses.retain(|node, shards| {
+            node_id(shards).is_none_or(|id| id == *node) && view(shards)["id"] == view(own)["id"]
+        });
+        // A node that is cut off knows less than one that still reaches the controller.
+        let mut views = std::iter::once(view(own)).chain(responses.values().map(|shards| view(shards)));
+        let mut cluster = Cluster::of(views.find(|view| !view["controller"].is_null()).unwrap_or(view(own)));
+        cluster.asked = node_id(own);
+        responses.extend(cluster.asked.map(|node| (node, own.to_vec())));
+        responses.values().flatten().for_each(|shard| cluster.add_followers(shard));
+        for node in &mut cluster.nodes {
+            if let Some(shards) = responses.remove(&node.node) {
+                node.add_own_status(shards);
+            }
+        }
+        let shards = || cluster.nodes.iter().flat_map(|node| &node.shards);
+        cluster.mismatches = shards().flat_map(|shard| words(&shard["cluster"]["mismatches"])).collect();
+        cluster.retention_held_bytes = held_bytes(shards());
+        let available = shards().map(|shard| {
+            shard["cluster"]["available"].as_u64().unwrap_or_else(|| number(shard, "/cluster/leads"))
+        });
+        cluster.unavailable = cluster.partitions.saturating_sub(available.sum());
+        // The metadata cannot record an outage that took its own majority.
+        let leaderless = cluster.nodes.iter().map(|node| total(&node.shards, "/cluster/leaderless")).max();
+        cluster.stopped = cluster.stopped.max(leaderless.unwrap_or(0).min(cluster.unavailable));
+        cluster
+    }
+
+    /// The members and totals in one node's view, before any node is polled.
+    pub(crate) fn of(view: &Value) -> Cluster {
+        let by_node = |key: &str| {
+            let counts = view[key].as_object().into_iter().flatten();
+            counts.map(|(node, count)| (node.clone(), number(count, ""))).collect()
+        };
+        let nodes = items(&view["nodes"]).map(|node| Node {
+            node: number(node, "/node"),
+            away: node["away"].as_bool().unwrap_or(false),
+            native: node["native"].as_str().map(str::to_owned),
+            kafka: words(&node["kafka"]),
+            state: node["state"].as_str().unwrap_or("active").to_owned(),
+            votes: view["voters"].as_array().is_none_or(|voters| voters.contains(&node["node"])),
+            rack: node["rack"].as_str().unwrap_or_default().to_owned(),
+            replicas: number(node, "/replicas"),
+            ..Node::default()
+        });
+        Cluster {
+            id: view["id"].as_str().unwrap_or_default().to_owned(),
+            controller: view["controller"].as_u64(),
+            coordinator: view["coordinator"].as_u64(),
+            nodes: nodes.collect(),
+            partitions: number(view, "/partitions"),
+            stopped: number(view, "/stopped"),
+            stop_with: by_node("stop_with"),
+            lost_with: by_node("lost_with"),
+            moving: number(view, "/moving"),
+            unfinalized: words(&view["unfinalized"]),
+            topics_with_one_replica: words(&view["topics_with_one_replica"]),
+            topics_with_one_replica_count: number(view, "/topics_with_one_replica_count"),
+            ..Cluster::default()
+        }
+    }
+
+    /// Adds what the leaders on one shard report of their followers.
+    fn add_followers(&mut self, shard: &Value) {
+        for behind in items(&shard["cluster"]["behind"]) {
+            let Some(node) = self.nodes.iter_mut().find(|known| behind["node"] == known.node) else {
+                continue;
+            };
+            let entries = number(behind, "/entries_max");
+            node.behind += number(behind, "/replicas");
+            node.entries_behind_max = node.entries_behind_max.max(entries);
+            node.out_of_sync +=
+                behind["out_of_sync"].as_u64().unwrap_or((entries > IN_FLIGHT_ENTRIES_MAX).into());
+        }
+    }
+}
+
+impl Node {
+    /// Adds what the node reports of itself: it knows of its backfill even where no leader does.
+    pub(super) fn add_own_status(&mut self, shards: Vec<Value>) {
+        self.leads = Some(total(&shards, "/cluster/leads"));
+        self.full = shards.iter().any(|shard| shard["full"] == true);
+        self.records_missing = total(&shards, "/cluster/records_missing");
+        let catching_up = total(&shards, "/cluster/catching_up").max((self.records_missing > 0).into());
+        self.out_of_sync = self.out_of_sync.max(catching_up);
+        self.behind = self.behind.max(catching_up);
+        self.clock_skew_ms = shards.first().and_then(|first| first["cluster"]["clock_skew_ms"].as_i64());
+        self.shards = shards;
+    }
+
+    /// Whether it is an online member and responded.
+    pub(crate) fn is_up(&self) -> bool {
+        !self.away && self.leads.is_some()
+    }
+}

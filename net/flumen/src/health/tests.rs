@@ -1,0 +1,131 @@
+//! Verdicts for the status that three nodes of one shard each report.
+
+use super::*;
+use serde_json::{Value, json};
+
+/// A node of a healthy cluster, in which each node leads one partition.
+fn status(node: u64) -> Value {
+    let members = [1, 2, 3].map(|node| json!({ "node": node, "away": false, "native": "host:9644" }));
+    let whole = json!({ "id": "c", "controller": 1, "coordinator": 1, "partitions": 3, "nodes": members });
+    json!({ "node_id": node, "cluster": { "leads": 1, "available": 1, "behind": [], "whole": whole } })
+}
+
+/// The cluster as node 1 gathers it after a change. A node whose status is null does not respond.
+fn cluster(change: impl FnOnce(&mut [Value; 3])) -> Cluster {
+    let mut all = [1, 2, 3].map(status);
+    change(&mut all);
+    let others = (1..).zip(all.clone()).filter(|(_, status)| !status.is_null());
+    Cluster::merge(&all[..1], others.map(|(node, status)| (node, vec![status])).collect())
+}
+
+/// Whether the cluster is healthy, and the nodes that may restart.
+fn answers(cluster: &Cluster) -> (bool, Vec<u32>) {
+    let is_ok = |question| cluster.verdict(question).unwrap().ok;
+    (is_ok(Question::Healthy), (1..=3).filter(|node| is_ok(Question::Restart(Some(NodeId(*node))))).collect())
+}
+
+fn behind(node: u64, out_of_sync: u64, entries: u64) -> Value {
+    json!([{ "node": node, "replicas": 1, "out_of_sync": out_of_sync, "entries_max": entries }])
+}
+
+#[test]
+fn entries_in_flight_and_warnings_do_not_fail_the_check() {
+    let cluster = cluster(|all| {
+        all[0]["cluster"]["behind"] = behind(2, 0, 700);
+        all[1]["min_insync_capped"] = json!({ "count": 1, "topics": ["orders"] });
+        all[0]["cluster"]["whole"]["stop_with"] = json!({ "1": 1 });
+    });
+    assert_eq!(answers(&cluster), (true, vec![1, 2, 3]));
+    assert_eq!(cluster.verdict(Question::Restart(None)).unwrap().warnings.len(), 2);
+}
+
+#[test]
+fn mismatches_clock_skew_and_held_deletions_are_warnings() {
+    let cluster = cluster(|all| {
+        for (one, skew) in all.iter_mut().zip([900, -60_000, 0]) {
+            one["cluster"]["mismatches"] = json!(["topic.retention.ms differs"]);
+            one["cluster"]["clock_skew_ms"] = skew.into();
+            one["retention_held_bytes"] = json!({ "clock": 100 });
+        }
+    });
+    assert_eq!(answers(&cluster), (true, vec![1, 2, 3]));
+    assert_eq!((cluster.retention_held_bytes["clock"], cluster.nodes[1].clock_skew_ms), (300, Some(-60_000)));
+    let warnings = cluster.warnings();
+    assert!(warnings.len() == 3 && warnings[1].contains("node 2"), "{warnings:?}");
+}
+
+#[test]
+fn only_the_node_with_the_problem_may_restart() {
+    let faults: [fn(&mut [Value; 3]); 6] = [
+        |all| all[0]["cluster"]["behind"] = behind(2, 1, 0),
+        |all| all[1]["cluster"]["catching_up"] = 1.into(),
+        |all| all[1]["full"] = true.into(),
+        |all| all[1]["partitions_damaged"] = 1.into(),
+        |all| all[1]["cluster"]["whole"]["controller"] = Value::Null,
+        |all| (all[0]["cluster"]["available"], all[1]) = (2.into(), Value::Null),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        assert_eq!(answers(&cluster(fault)), (false, vec![2]), "fault {number}");
+    }
+}
+
+#[test]
+fn no_node_may_restart_with_problems_on_two_nodes_or_in_the_whole_cluster() {
+    let faults: [fn(&mut [Value; 3]); 4] = [
+        |all| all[..2].iter_mut().for_each(|one| one["cluster"]["catching_up"] = 1.into()),
+        |all| all[2]["cluster"]["available"] = 0.into(),
+        |all| all[0]["cluster"]["whole"]["moving"] = 1.into(),
+        |all| all.iter_mut().for_each(|one| one["cluster"]["whole"]["controller"] = Value::Null),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        assert_eq!(answers(&cluster(fault)), (false, vec![]), "fault {number}");
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_from_its_peers_takes_the_view_of_the_majority() {
+    let cluster = cluster(|all| {
+        all[0]["cluster"]["whole"]["controller"] = Value::Null;
+        (all[0]["cluster"]["available"], all[0]["cluster"]["leaderless"]) = (0.into(), 3.into());
+        (all[1]["cluster"]["available"], all[1]["cluster"]["whole"]["controller"]) = (2.into(), 2.into());
+    });
+    assert_eq!((cluster.controller, cluster.stopped), (Some(2), 0));
+    assert_eq!(answers(&cluster), (false, vec![1]));
+}
+
+#[test]
+fn an_address_that_leads_to_another_node_or_cluster_is_no_response() {
+    assert!(!cluster(|all| all[2] = status(1)).nodes[2].is_up());
+    assert!(!cluster(|all| all[2]["cluster"]["whole"]["id"] = "other".into()).nodes[2].is_up());
+}
+
+#[test]
+fn nodes_of_the_previous_release_are_judged_by_what_they_report() {
+    let previous = |key: &str, value: Value| {
+        answers(&cluster(|all| {
+            for one in all.iter_mut() {
+                one.as_object_mut().unwrap().remove("node_id");
+                one["cluster"].as_object_mut().unwrap().remove("available");
+            }
+            all[1]["cluster"][key] = value;
+        }))
+    };
+    let lag = |entries: u64| json!([{ "node": 3, "replicas": 1, "entries_max": entries }]);
+    assert_eq!(previous("behind", lag(2)), (true, vec![1, 2, 3]));
+    assert_eq!(previous("behind", lag(5_000)), (false, vec![3]));
+    assert_eq!(previous("records_missing", 7.into()), (false, vec![2]));
+}
+
+#[test]
+fn a_node_is_as_far_behind_as_the_leader_that_reports_most() {
+    let cluster = cluster(|all| {
+        (all[0]["cluster"]["behind"], all[2]["cluster"]["behind"]) = (behind(2, 0, 7), behind(2, 0, 3));
+    });
+    assert_eq!((cluster.nodes[1].behind, cluster.nodes[1].entries_behind_max), (2, 7));
+}
+
+#[test]
+fn a_node_that_is_no_member_is_refused() {
+    let refused = cluster(|_| {}).verdict(Question::Restart(Some(NodeId(4)))).unwrap_err();
+    assert_eq!(refused.code, Code::InvalidRequest);
+}

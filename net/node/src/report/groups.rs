@@ -1,0 +1,94 @@
+//! The consumer groups' part of a core's report: their committed offsets, and the ends of the partitions that they read.
+
+use super::{CoreReport, GroupReport, PartitionEnd};
+use flumen_cores::{Describe, Router};
+use flumen_engine::Shard;
+use flumen_engine::metadata::MetadataView;
+use flumen_engine::positions::{Positions, Subscription};
+use flumen_io::Host;
+use flumen_io::local::timeout;
+use flumen_model::node::limits::GROUPS_SHOWN_MAX;
+use flumen_model::{GroupId, PartitionNumber, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Partitions that are visited before the core is yielded; each group counts as sixteen.
+const POSITIONS_SLICE: usize = 2048;
+/// The time that leaders on other nodes have to respond. The core's heartbeat waits meanwhile.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(300);
+
+pub(super) async fn add<H: Host>(host: &H, router: &Router<H>, shard: &Shard<H>, report: &mut CoreReport) {
+    let Some(control) = shard.control() else { return };
+    let view = shard.view();
+    // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
+    if view.is_cluster() && shard.leader_of(GroupId::POSITIONS) != Some(shard.node()) {
+        return;
+    }
+    // A snapshot: commits go on meanwhile.
+    let all = control.positions.with(Positions::clone);
+    report.groups_count = all.len();
+    let (mut visited, mut topics) = (0, BTreeSet::new());
+    for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {
+        let group = of_group(&view, name.as_str(), subscription);
+        topics.extend(group.positions.iter().map(|(topic, ..)| *topic));
+        visited += 16 + group.positions.len() + group.uncommitted.len();
+        report.groups.push(group);
+        if visited >= POSITIONS_SLICE {
+            visited = 0;
+            host.yield_now().await;
+        }
+    }
+    report.remote_partitions = remote_ends(host, router, shard, &topics).await;
+}
+
+fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> GroupReport {
+    let positions: Vec<_> =
+        subscription.positions().map(|(topic, number, position)| (topic, number, position.offset)).collect();
+    let mut committed: BTreeMap<TopicId, BTreeSet<PartitionNumber>> = BTreeMap::new();
+    for (topic, number, _) in &positions {
+        committed.entry(*topic).or_default().insert(*number);
+    }
+    // A consumer group reads every partition of its topics. A subscription may have chosen some.
+    let is_group = subscription.generation().is_some_and(|generation| !generation.protocol_type.is_empty());
+    let (mut uncommitted, mut partitions) = (Vec::new(), 0);
+    for (topic, numbers) in
+        committed.iter().filter_map(|(id, numbers)| Some((view.topic_by_id(*id)?, numbers)))
+    {
+        partitions += if is_group { topic.partitions.len() } else { numbers.len() };
+        let others = topic.partitions.iter().filter(|one| is_group && !numbers.contains(&one.number));
+        uncommitted.extend(others.map(|one| (topic.id, one.number)));
+    }
+    GroupReport { name: name.to_owned(), positions, uncommitted, partitions }
+}
+
+/// Asks the leaders for the ends of those partitions of some topics that have no replica on this node.
+async fn remote_ends<H: Host>(
+    host: &H,
+    router: &Router<H>,
+    shard: &Shard<H>,
+    topics: &BTreeSet<TopicId>,
+) -> Vec<PartitionEnd> {
+    let view = shard.view();
+    let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
+        for partition in topic.partitions.iter().filter(|one| one.on(shard.node()).is_none()) {
+            if let Some(leader) = router.place_of(&view, partition.group) {
+                by_leader.entry(leader).or_default().push((partition.group, topic.id, partition.number));
+            }
+        }
+    }
+    let request = |((node, shard), partitions): (_, Vec<(_, _, _)>)| {
+        let response = router.ask_at(node, shard, Describe(partitions.iter().map(|one| one.0).collect()));
+        let timer = host.clone();
+        (partitions, host.spawn(async move { timeout(&timer, DESCRIBE_TIMEOUT, response).await }))
+    };
+    let mut ends = Vec::new();
+    for (partitions, response) in by_leader.into_iter().map(request).collect::<Vec<_>>() {
+        let Ok(Ok(described)) = response.await else { continue };
+        ends.extend(partitions.into_iter().zip(described).filter_map(|((_, topic, number), one)| {
+            let one = one.ok()?;
+            Some(PartitionEnd { topic, number, log_start: one.log_start, high_watermark: one.high_watermark })
+        }));
+    }
+    ends
+}
