@@ -307,6 +307,7 @@ impl Coordinator {
             _ => check_heartbeat(&ask, None)?,
         }
         self.matching.refill();
+        self.matching.charge_validation(ask.pattern.as_deref().unwrap_or_default());
         let is_join = ask.epoch == 0;
         if !self.groups.contains_key(&name) {
             if !is_join {

@@ -40,6 +40,11 @@ impl MatchBudget {
         self.spent = 0;
     }
 
+    /// Accounts for the validation of a pattern, so that a large one is not compiled twice in one slice.
+    pub(in crate::groups) fn charge_validation(&mut self, pattern: &str) {
+        self.spent += pattern.len() as u64 * COMPILE_STEPS;
+    }
+
     fn is_exhausted(&self) -> bool {
         self.spent >= GROUP_MATCH_STEPS_MAX
     }

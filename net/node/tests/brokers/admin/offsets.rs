@@ -1,4 +1,4 @@
-//! Tests of negative offset commits, which clear a committed offset.
+//! Tests of deleting committed offsets: by a negative commit, and with their group.
 
 use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, produce_of, text};
@@ -8,6 +8,8 @@ use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, Del
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use flumen_kafka::messages::*;
+
+const GROUP_ID_NOT_FOUND: i16 = 69;
 
 /// Joins the group "orders" as member "m", and returns the member epoch.
 async fn join(client: &KafkaClient) -> i32 {
@@ -90,5 +92,26 @@ fn a_negative_commit_moves_the_consumer_of_a_queue_to_the_log_start_and_deletes_
             assert_eq!(commit(&client, Some(epoch), &[(0, offset)]).await, [0]);
             assert_eq!(committed(&client, &[0]).await, [2]);
         }
+    });
+}
+
+#[test]
+fn a_long_list_of_groups_deletes_the_one_that_exists() {
+    on_three(33, |three| async move {
+        three.make(topic("orders", 1, 3, &[])).await;
+        let client = three.client(1).await;
+        assert_eq!(commit(&client, None, &[(0, 5)]).await, [0]);
+        let mut groups: Vec<_> = (0..400).map(|number| GroupId(text(&number.to_string()))).collect();
+        for place in [200, 201, 399] {
+            groups[place] = GroupId(text("orders"));
+        }
+        let request = DeleteGroupsRequest::default().with_groups_names(groups);
+        let response: DeleteGroupsResponse = client.ask(Api::DeleteGroups, &request).await;
+        let errors: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
+        assert_eq!(
+            errors,
+            Vec::from_iter((0..400).map(|place| if place == 200 { 0 } else { GROUP_ID_NOT_FOUND }))
+        );
+        assert_eq!(committed(&client, &[0]).await, [-1]);
     });
 }
