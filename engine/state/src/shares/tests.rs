@@ -356,3 +356,19 @@ fn nothing_is_lent_behind_records_that_another_leader_has_lent() {
     assert_eq!(game.lending.lend(holder(1), run(5, 9), 9, &wanted, &RULES), []);
     assert_eq!(game.lending.first_free(&wanted, &RULES), Some(Offset(0)));
 }
+
+#[test]
+fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
+    let dead = Fate::Dead { deliveries: 1, reason: Reason::Rejected };
+    let limit = lending::DEAD_RANGES_MAX as u64;
+    for (ranges, is_open) in [(limit, true), (limit + 1, false)] {
+        // Each dead record is followed by a whole window of finished ones.
+        let (step, mut ledger) = (RULES.window + 1, Ledger::new(Offset(0), true));
+        let starts = (0..ranges).map(|index| index * step);
+        let fates = starts.flat_map(|at| [(run(at, at + 1), dead), (run(at + 1, at + step), Fate::Settled)]);
+        let lent_to = Offset(ranges * step);
+        ledger.settle(&Settle { name: "jobs".into(), lent_to, log_start: Offset(0), fates: fates.collect() });
+        let wanted = Wanted { log_start: Offset(0), end: lent_to.plus(1), start: Offset(0), now: at(0) };
+        assert_eq!(Lending::new(&ledger).first_free(&wanted, &RULES).is_some(), is_open);
+    }
+}

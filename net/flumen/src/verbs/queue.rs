@@ -113,7 +113,7 @@ fn table(standings: &Standings) -> String {
     for queue in &standings.queues {
         if queue.error.is_some() {
             table.row::<6>(std::array::from_fn(|column| {
-                if column == 0 { &queue.name } else { "?" }.to_owned()
+                if column == 0 { &queue.name } else { units::UNKNOWN }.to_owned()
             }));
             continue;
         }
