@@ -255,7 +255,7 @@ impl Session {
         self.links.get(&place)?.last_error.as_ref()
     }
 
-    /// The missing leader that the session has been waiting for since several seconds.
+    /// The missing leader that the session has been waiting for, once that has lasted several seconds.
     pub(crate) fn missing_leader(&self) -> Option<&Error> {
         self.stall.as_ref()?.missing_leader()
     }

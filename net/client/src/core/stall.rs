@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Longer than a leader election.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A blocking client reads its sockets only during calls, so the news that ends a stall may be waiting there.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(200);
 /// After so many failovers in one stall, the cause is probably not the node that is asked.
 const FAST_FAILOVERS: u32 = 3;
 const SLOW_FAILOVER_INTERVAL: Duration = Duration::from_secs(30);
@@ -28,6 +30,7 @@ pub(crate) struct Stall {
     report_at: Moment,
     failover_at: Moment,
     failovers: u32,
+    is_overdue: bool,
     /// The cause that was logged.
     cause: Option<Error>,
 }
@@ -35,11 +38,15 @@ pub(crate) struct Stall {
 impl Stall {
     pub(crate) fn new(since: Moment) -> Stall {
         let due = since.plus(STALL_TIMEOUT);
-        Stall { report_at: due, failover_at: due, failovers: 0, cause: None }
+        Stall { report_at: due, failover_at: due, failovers: 0, is_overdue: false, cause: None }
     }
 
     /// Logs the obstacle once it has lasted. A missing leader replaces an earlier cause, since it says more.
     pub(crate) fn report(&mut self, obstacle: Obstacle<'_>, now: Moment) {
+        if now >= self.report_at && !std::mem::replace(&mut self.is_overdue, true) {
+            self.report_at = now.plus(CONFIRMATION_DELAY);
+            self.failover_at = self.report_at;
+        }
         let is_new = match obstacle {
             Obstacle::NoLeader(_) => self.missing_leader().is_none(),
             Obstacle::Unreachable(_) | Obstacle::Refused(_) => self.cause.is_none(),
@@ -85,5 +92,23 @@ impl Stall {
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         let future = |at: Moment| (at > now).then_some(at);
         earlier(future(self.report_at), future(self.failover_at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_was_not_running_gets_time_to_read_its_sockets() {
+        let error = Error::new(Code::NotReady, "no leader");
+        let mut stall = Stall::new(Moment::default());
+        let resumed = Moment(Duration::from_secs(60));
+        stall.report(Obstacle::NoLeader(&error), resumed);
+        assert!(stall.cause().is_none() && !stall.take_failover(resumed));
+        let later = stall.deadline(resumed).unwrap();
+        stall.report(Obstacle::NoLeader(&error), later);
+        assert!(stall.missing_leader().is_some() && stall.take_failover(later));
+        assert!(!stall.take_failover(later));
     }
 }
