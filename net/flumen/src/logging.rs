@@ -3,6 +3,10 @@
 //!
 //! In systemd's journal each line has its priority, by the prefix that sd-daemon(3) describes.
 
+mod stalls;
+
+pub(crate) use stalls::StallNotes;
+
 use crate::config::LogFormat;
 use crate::print::escape;
 use flumen_model::{Code, Error, Result};

@@ -1,10 +1,12 @@
-//! A reading whose node goes away and comes back goes on where it was, and says both on standard error, once each.
+//! Tests of subcommands that wait for a node or a majority: they say why on standard error, once, and continue afterwards.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
 
-use common::{Ended, Node, start_command};
-use std::io::{BufRead, BufReader, Read};
+use common::cluster::Cluster;
+use common::{Ended, Node, collect, start_command, until};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -36,4 +38,29 @@ fn consume_says_when_it_lost_its_node_and_when_it_is_back_and_misses_nothing() {
     notes.read_to_string(&mut said).unwrap();
     assert_eq!((rest.as_str(), said), ("two\n", format!("note: connected to {native} again\n")));
     assert!(reading.0.wait().unwrap().success());
+}
+
+#[test]
+fn without_a_majority_produce_and_consume_name_the_cause_and_continue_when_it_is_back() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.node(1).ok(&["topic", "create", "t"]);
+    cluster.node(1).produce(&["t"], "one\n");
+    [2, 3].into_iter().for_each(|id| cluster.take(id).kill());
+    let mut waiting =
+        [&["produce", "t"][..], &["consume", "t", "--from", "start", "--count", "2"]].map(|args| {
+            let notes = cluster.data(1).with_file_name(args[0]);
+            let mut command = cluster.node(1).command(args);
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&notes).unwrap());
+            (Ended(command.spawn().unwrap()), notes)
+        });
+    waiting[0].0.0.stdin.take().unwrap().write_all(b"two\n").unwrap();
+    let causes =
+        |notes: &std::path::Path| std::fs::read_to_string(notes).unwrap().matches("majority").count();
+    until("both name the cause", || waiting.iter().all(|(_, notes)| causes(notes) > 0));
+    cluster.start_nodes(&[2], &[]);
+    let printed = collect(waiting[1].0.0.stdout.take().unwrap());
+    for (command, notes) in &mut waiting {
+        assert!(command.0.wait().unwrap().success(), "{:?}", std::fs::read_to_string(notes));
+    }
+    assert_eq!(printed.join().unwrap(), "one\ntwo\n");
 }

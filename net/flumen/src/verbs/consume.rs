@@ -11,6 +11,7 @@ use super::subscription;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::Position;
 use crate::exit::Exit;
+use crate::logging::StallNotes;
 use crate::print::{self, Form};
 use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
@@ -70,6 +71,7 @@ struct Reading<'a> {
 pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<Exit> {
     let args =
         &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
+    StallNotes::ExceptUnreachable.enable();
     let stop = stop_on_signals()?;
     let mut ask = Ask::connect(servers)?;
     let (topics, mut bounds) = (ask.matching(&args.topics, args.regex)?, Bounds::default());

@@ -7,6 +7,7 @@ use super::status;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
+use crate::logging::StallNotes;
 use crate::print::{self, Form, progress, units};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
@@ -297,6 +298,7 @@ fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
 
 /// `flumen produce`
 pub(crate) fn run(args: &ProduceArgs, servers: &Servers, form: Form) -> Result<Exit> {
+    StallNotes::All.enable();
     let mut input = Input::open(args.file.as_deref())?;
     let mut writing = Writing::open(args, servers)?;
     let began = Instant::now();

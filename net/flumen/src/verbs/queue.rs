@@ -10,6 +10,7 @@ use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::Position;
 use crate::exit::Exit;
+use crate::logging::StallNotes;
 use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
 use flumen_client::Servers;
@@ -28,6 +29,7 @@ struct Purged {
 
 /// Runs the verb.
 pub(crate) fn run(command: &QueueCommand, servers: &Servers, form: Form) -> Result<Exit> {
+    StallNotes::All.enable();
     match command {
         QueueCommand::Take(args) => return take::run(args, servers, form),
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), form)?,
