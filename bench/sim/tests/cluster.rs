@@ -68,6 +68,11 @@ fn a_deposed_leader_that_gets_little_cpu_serves_nothing_stale() {
 }
 
 #[test]
+fn a_batch_that_is_refused_as_not_written_is_not_stored() {
+    holds("deaf-leader");
+}
+
+#[test]
 fn leaders_that_come_and_go_quickly_leave_one_history() {
     holds("quick-leaders");
 }

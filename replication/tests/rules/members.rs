@@ -138,3 +138,16 @@ fn a_lease_ends_with_the_start_of_a_leadership_transfer() {
     ring.driver(1).transfer_leader(id(2));
     assert!(ring.driver(1).is_leader() && !ring.driver(1).has_lease());
 }
+
+#[test]
+fn a_learner_stops_naming_a_leader_that_it_does_not_hear() {
+    let mut ring = Ring::new(3);
+    ring.create(id(4), Restored::joining());
+    ring.elect_this(1);
+    let driver = ring.driver(1);
+    driver.propose_conf(driver.conf_index(), &ConfChange::one(id(4), Role::Learner)).expect("taken");
+    ring.run(30);
+    assert_eq!(ring.driver(4).leader(), Some(id(1)));
+    (100..130).for_each(|now| ring.driver(4).tick(now));
+    assert_eq!(ring.driver(4).leader(), None);
+}

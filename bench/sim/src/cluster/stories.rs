@@ -23,7 +23,7 @@ pub(super) const fn story(
 }
 
 /// All of them.
-pub(super) const STORIES: [ClusterScenario; 21] = [
+pub(super) const STORIES: [ClusterScenario; 22] = [
     story(
         "deposed",
         "A leader that others do not hear goes on taking batches; what it took is cut off later, and it may lead again.",
@@ -49,6 +49,17 @@ pub(super) const STORIES: [ClusterScenario; 21] = [
         "starved",
         "A deposed leader gets so little CPU that its timers run slow, and clients still read from it.",
         &[Kind::Starve],
+        |chance, plan| {
+            (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
+            (plan.are_restless, plan.has_operator, plan.members) = (true, false, 0);
+            plan.troubles.truncate(1);
+            whoever_leads(chance, plan, (4_000, 5_000));
+        },
+    ),
+    story(
+        "deaf-leader",
+        "A leader's batches reach its followers and their acks do not come back: its successor commits what it gave up on.",
+        &[Kind::Deaf],
         |chance, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.replicas_min) = (1, 2, 1, 1);
             (plan.are_restless, plan.has_operator, plan.members) = (true, false, 0);

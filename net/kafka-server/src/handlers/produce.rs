@@ -47,19 +47,12 @@ impl<H: Host> Connection<H> {
         body: BytesMut,
         received: Option<Share>,
     ) -> Result<()> {
-        let since = self.server.host().now();
-        let bytes = body.len();
+        let (since, bytes) = (self.server.host().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
-        let entries: usize = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-        let acks = match request.acks {
-            0 => Ok(Acks::None),
-            1 => Ok(Acks::Leader),
-            -1 => Ok(Acks::Quorum),
-            other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks are 0, 1 or -1, not {other}"))),
-        };
+        let (acks, overhead) = (acks_of(request.acks), overhead(&request));
         let (mut answer, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
         // Taken only now, so that a batch that is slow to validate holds up no other append.
-        let share = self.server.budgets().appends.take(bytes + entries * ENTRY_BYTES).await;
+        let share = self.server.budgets().appends.take(bytes + overhead).await;
         drop(received);
         let acks = acks.unwrap_or(Acks::Leader);
         match acks {
@@ -189,6 +182,20 @@ impl<H: Host> Connection<H> {
             produced(0, Err(error))
         })
     }
+}
+
+fn acks_of(acks: i16) -> std::result::Result<Acks, Produced> {
+    match acks {
+        0 => Ok(Acks::None),
+        1 => Ok(Acks::Leader),
+        -1 => Ok(Acks::Quorum),
+        other => Err(refusal(codes::INVALID_REQUIRED_ACKS, format!("acks are 0, 1 or -1, not {other}"))),
+    }
+}
+
+/// The memory that a request takes beside its own bytes.
+fn overhead(request: &ProduceRequest) -> usize {
+    request.topics.iter().map(|topic| topic.partitions.len().max(1) * ENTRY_BYTES).sum()
 }
 
 fn refusal(error: i16, message: String) -> Produced {

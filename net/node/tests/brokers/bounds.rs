@@ -3,12 +3,13 @@
 use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, produce_of};
 use crate::offsets::{LATEST, append, list_offsets};
-use crate::three::{SECOND, Three, on_three, topic};
+use crate::three::{SECOND, Three, on_three, on_three_with, topic};
 use flumen_io::Host;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::metadata_request::MetadataRequestTopic;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, Header, client, codes};
+use flumen_model::node::limits::Limits;
 use std::time::Duration;
 
 /// Enough connections with requests of 1 MB to use up the memory of both cores.
@@ -124,5 +125,40 @@ fn a_request_gets_a_bounded_number_of_offset_lookups_in_one_partition() {
         let response: OffsetForLeaderEpochResponse = client.ask(Api::OffsetForLeaderEpoch, &request).await;
         let ends = &response.topics[0].partitions;
         assert_eq!((ends[0].error_code, ends[999].error_code), (0, codes::INVALID_REQUEST));
+    });
+}
+
+#[test]
+fn fetches_shrink_while_other_clients_leave_their_responses_unread() {
+    let limits = Limits { reply_bytes_per_connection_max: 1 << 20, ..Limits::simulation() };
+    on_three_with(29, limits, |three| async move {
+        three.make(topic("orders", 1, 1, &[("retention.ms", "-1")])).await;
+        let leader = three.leader("orders").await;
+        time_to_append(&three, leader, 20).await;
+        let request = fetch_of([0].into_iter());
+        let fetched_bytes = async || {
+            let response: FetchResponse = three.client(leader).await.ask_in(Api::Fetch, 12, &request).await;
+            response.responses[0].partitions[0].records.as_ref().unwrap().len()
+        };
+        let header = Header { api: Api::Fetch, version: 12, correlation: 1 };
+        let pipelined = client::request(header, "test", &request).repeat(10);
+        let not_reading = connections_that_sent(&three, leader, &pipelined).await;
+        three.host.sleep(SECOND).await;
+        assert!((50_000..100_000).contains(&fetched_bytes().await));
+        drop(not_reading);
+        three.wait("fetches are large again", async || (fetched_bytes().await > 200_000).then_some(())).await;
+    });
+}
+
+#[test]
+fn unknown_topics_fill_a_page_of_described_partitions() {
+    on_three(30, |three| async move {
+        let unknown = |n: usize| {
+            describe_topic_partitions_request::TopicRequest::default().with_name(name(&n.to_string()))
+        };
+        let request = DescribeTopicPartitionsRequest::default().with_topics((0..3000).map(unknown).collect());
+        let response: DescribeTopicPartitionsResponse =
+            three.client(1).await.ask(Api::DescribeTopicPartitions, &request).await;
+        assert!(response.topics.len() < 3000 && response.next_cursor.is_some());
     });
 }
