@@ -27,7 +27,7 @@ use crate::positions::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use member::{Held, Member, Waiting};
-use patterns::{Patterns, compile};
+use patterns::Patterns;
 use share::{Partitions, Place, Share, Topics, one_by_one};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -77,7 +77,11 @@ pub(super) struct ConsumerGroup {
 ///
 /// # Errors
 /// [`Code::InvalidRequest`], [`Code::UnsupportedAssignor`], [`Code::InvalidPattern`].
-pub(super) fn check_heartbeat(ask: &ConsumerHeartbeat, group: Option<&ConsumerGroup>) -> Result<()> {
+pub(super) fn check_heartbeat(
+    ask: &ConsumerHeartbeat,
+    group: Option<&ConsumerGroup>,
+    matching: &mut MatchBudget,
+) -> Result<()> {
     let is_join = ask.epoch == 0;
     let has_nothing = ask.owned.as_ref().is_some_and(Vec::is_empty);
     let wrong = [
@@ -101,7 +105,7 @@ pub(super) fn check_heartbeat(ask: &ConsumerHeartbeat, group: Option<&ConsumerGr
     }
     let is_new =
         |pattern: &&str| !pattern.is_empty() && group.is_none_or(|group| !group.patterns.contains(pattern));
-    ask.pattern.as_deref().filter(is_new).map_or(Ok(()), |pattern| compile(pattern).map(drop))
+    ask.pattern.as_deref().filter(is_new).map_or(Ok(()), |pattern| matching.validate(pattern))
 }
 
 impl ConsumerGroup {

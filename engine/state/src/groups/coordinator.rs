@@ -302,12 +302,11 @@ impl Coordinator {
         stored: Option<&Generation>,
     ) -> Result<()> {
         let name = group_name(&ask.group)?;
-        match self.groups.get(&name).map(|seat| &seat.group) {
-            Some(Kind::Consumer(group)) => check_heartbeat(&ask, Some(group))?,
-            _ => check_heartbeat(&ask, None)?,
-        }
         self.matching.refill();
-        self.matching.charge_validation(ask.pattern.as_deref().unwrap_or_default());
+        match self.groups.get(&name).map(|seat| &seat.group) {
+            Some(Kind::Consumer(group)) => check_heartbeat(&ask, Some(group), &mut self.matching)?,
+            _ => check_heartbeat(&ask, None, &mut self.matching)?,
+        }
         let is_join = ask.epoch == 0;
         if !self.groups.contains_key(&name) {
             if !is_join {

@@ -30,6 +30,7 @@ pub(in crate::groups) struct MatchBudget {
     spent: u64,
     /// The scan of a large pattern holds a clone.
     large_permit: Rc<()>,
+    validated: Option<(Box<str>, Regex)>,
     /// All topics, with their metadata version.
     topics: (u64, Rc<[Arc<Topic>]>),
 }
@@ -37,12 +38,13 @@ pub(in crate::groups) struct MatchBudget {
 impl MatchBudget {
     /// Starts a new slice.
     pub(in crate::groups) fn refill(&mut self) {
-        self.spent = 0;
+        (self.spent, self.validated) = (0, None);
     }
 
-    /// Accounts for the validation of a pattern, so that a large one is not compiled twice in one slice.
-    pub(in crate::groups) fn charge_validation(&mut self, pattern: &str) {
-        self.spent += pattern.len() as u64 * COMPILE_STEPS;
+    /// Compiles a new pattern, and keeps the result for a scan that begins in this slice.
+    pub(super) fn validate(&mut self, pattern: &str) -> Result<()> {
+        self.validated = Some((pattern.into(), compile(pattern)?));
+        Ok(())
     }
 
     fn is_exhausted(&self) -> bool {
@@ -170,7 +172,8 @@ impl Scan {
             None if is_large && Rc::strong_count(&budget.large_permit) > 1 => return false,
             None => {
                 budget.spent += self.states * COMPILE_STEPS;
-                compile(&self.pattern)
+                let validated = budget.validated.take_if(|(pattern, _)| *pattern == self.pattern);
+                validated.map_or_else(|| compile(&self.pattern), |(_, regex)| Ok(regex))
             }
         };
         // Only a pattern that another release stored can fail here.
@@ -201,7 +204,7 @@ fn compiled_bytes_max(pattern: &str) -> usize {
 ///
 /// # Errors
 /// [`Code::InvalidPattern`] if its syntax is invalid or it is too large.
-pub(super) fn compile(pattern: &str) -> Result<Regex> {
+fn compile(pattern: &str) -> Result<Regex> {
     let invalid = |cause: &str| {
         Error::new(Code::InvalidPattern, format!("failed to compile the subscription pattern: {cause:.200}"))
     };
