@@ -10,7 +10,7 @@ use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 /// Why `caller` cannot link to `called`.
 async fn refusal(host: &MemHost, caller: &Node<MemHost>, called: &Node<MemHost>) -> String {
     let (id, member) = called.as_member();
-    let refused = hello::connect(host, &caller.roster, id, member, SHARD).await;
+    let refused = hello::connect(host, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
     let reason = refused.err().expect("it may not speak").message;
     caller.links.send(id, SHARD, GROUP, [heartbeat(1)]);
     host.sleep(Duration::from_secs(3)).await;
@@ -53,12 +53,14 @@ fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
         let nodes = cluster(&host, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let (_, member) = two.as_member();
-        let third = Member { directory: identity(3).directory, ..member };
-        one.roster.set_members([(NodeId(3), third), one.as_member()]);
-        let said =
-            hello::connect(&host, &one.roster, NodeId(3), third, SHARD).await.err().expect("it is node 2");
+        let third = Member { directory: identity(3).directory, ..member.clone() };
+        one.roster.set_members([(NodeId(3), third.clone()), one.as_member()]);
+        let said = hello::connect(&host, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
+            .await
+            .err()
+            .expect("it is node 2");
         assert!(said.message.starts_with("node 2 with data directory"), "{said}");
-        let said = hello::connect(&host, &one.roster, two.id, member, ShardId(9))
+        let said = hello::connect(&host, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
             .await
             .err()
             .expect("there are two");
@@ -210,7 +212,9 @@ fn a_member_that_sends_what_is_no_frame_is_cut_off_and_not_heard() {
         one.send(two, [broken, heartbeat(1)]);
         until(&host, "the link ends", || one.ears.cuts.get() > 0).await;
         assert!(two.ears.heard.borrow().iter().all(|(_, message)| message.is_heartbeat()));
-        let (stream, _) = hello::connect(&host, &one.roster, id, member, SHARD).await.expect("a member");
+        let (stream, _) = hello::connect(&host, &one.roster, id, (&member, member.addresses[0]), SHARD)
+            .await
+            .expect("a member");
         stream.write(vec![Bytes::from_static(&[0xff; 64])]).await.0.expect("sent");
         while !hears_the_end(&host, &stream).await {}
     });
