@@ -237,9 +237,12 @@ impl<H: Host> BackupShard<H> {
 fn check_history(own: &GroupState, image: &GroupState) -> Result<()> {
     let is_rewritten =
         image.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
+    // Offsets jump ahead after a loss, so only the term shows it.
+    let has_had_loss = own.next_offset > own.log_start
+        && image.start.term.0.saturating_sub(own.start.term.0) >= Term::LOSS_STEP;
     let why = match own.damaged {
         Some(_) => "its copy is damaged",
-        None if is_rewritten || image.next_offset < own.next_offset => {
+        None if is_rewritten || has_had_loss || image.next_offset < own.next_offset => {
             "it has lost records that the backup has"
         }
         None => return Ok(()),
@@ -248,4 +251,24 @@ fn check_history(own: &GroupState, image: &GroupState) -> Result<()> {
         Code::Corrupt,
         format!("{why}: keep this backup, and make another one in an empty directory"),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(term: u32, offsets: std::ops::Range<u64>) -> GroupState {
+        let start = Point { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
+        let (log_start, next_offset) = (Offset(offsets.start), Offset(offsets.end));
+        let empty = GroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
+        GroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }
+    }
+
+    #[test]
+    fn a_backup_with_records_is_not_refreshed_from_a_partition_that_has_restarted_after_a_loss() {
+        let restarted = state(2 + Term::LOSS_STEP, 1000..1010);
+        assert!(check_history(&state(2, 0..10), &restarted).is_err());
+        assert_eq!(check_history(&state(2, 0..10), &state(9, 1000..1010)), Ok(()), "retention");
+        assert_eq!(check_history(&state(1, 0..0), &restarted), Ok(()), "a new backup");
+    }
 }

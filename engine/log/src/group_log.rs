@@ -6,7 +6,7 @@ use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::Host;
 use flumen_model::{GroupId, Offset};
-use flumen_replication::{Conf, Entry, EntryKind, HardState, Point};
+use flumen_replication::{Conf, Entry, EntryKind, HardState, Point, Term};
 use std::cell::{Cell, Ref, RefCell};
 
 /// The largest Raft index that a group has in one journal file.
@@ -103,6 +103,13 @@ impl<H: Host> GroupLog<H> {
         };
         state.damaged = Some(damaged);
         true
+    }
+
+    /// Notes that the log of a sole replica may have been longer. The term step keeps its lost offsets from being assigned again.
+    pub(crate) fn note_lost_tail(&self) {
+        let mut state = self.state.borrow_mut();
+        state.hard_state.term =
+            Term(state.hard_state.term.max(state.start.term).0.saturating_add(Term::LOSS_STEP));
     }
 
     /// Accepts that damaged records are lost: the log goes on behind them. Durable with the next checkpoint.

@@ -289,6 +289,9 @@ impl<H: Host> ShardLog<H> {
         let mut state = GroupState::birth(topic, partition, replica, start);
         state.damaged = Some(Damaged { from: Offset(0), to: lost.end });
         let log = self.begin_group(group, topic, partition, state);
+        if !group.is_state() && log.state().start.conf.is_sole_voter(replica) {
+            log.note_lost_tail();
+        }
         self.append_birth(&log);
         log
     }

@@ -98,6 +98,30 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
     });
 }
 
+#[test]
+fn a_reader_of_the_lost_end_of_a_log_skips_nothing_after_a_repair() {
+    for damaged in [&["order 29."][..], &["order 20.", "order 29."]] {
+        let world = MemWorld::new();
+        fill(&world, 30);
+        damaged.iter().for_each(|record| drop(rot(&world, record)));
+        // The node runs once before the repair, and checkpoints what it has found.
+        run_one(&world, 2, |_| async {});
+        let machine = MemMachine::new(world.clone(), 3);
+        accept_loss(machine, "/data".into(), Limits::simulation(), "orders".into(), PartitionNumber(0))
+            .unwrap();
+        run_one(&world, 4, |host| async move {
+            let asker = Asker::connect(&host, 0).await;
+            let group = asker.groups("orders").await[0];
+            assert_eq!(asker.read_all(group, 30).await, Ok(Vec::new()));
+            let first = asker.produce(group, &["a", "b"]).await.unwrap().0;
+            assert_eq!(
+                asker.read_all(group, 30).await,
+                Ok(vec![(first, "a".into()), (first + 1, "b".into())])
+            );
+        });
+    }
+}
+
 /// The journal of shard 0, where the metadata are.
 fn journal_0(world: &MemWorld) -> Vec<(PathBuf, Vec<u8>)> {
     let files = world.files().into_iter().filter(|(path, _)| path.starts_with("/data/shard-00/journal"));

@@ -8,18 +8,20 @@ use crate::journal::{Damage, DamageOwners, FrameKind, Owner};
 use crate::ways;
 use flumen_io::Host;
 use flumen_model::GroupId;
+use std::collections::BTreeSet;
 
 impl<H: Host, R: Replay> Replayer<'_, H, R> {
     /// Holds the scan's damage against what was put back: a group is whole when its checkpoint lies behind the
     /// damage, or entries and hard state behind it follow on without a gap. Where others vote, entries prove nothing of what
     /// was before them: the damage may have replaced what is there.
     pub(super) fn judge(&mut self, damage: &[Damage]) {
+        let mut lost_tails = BTreeSet::new();
         for one in damage {
             match &one.groups {
                 DamageOwners::Known(owners) => {
                     ways::take(ways::OWNERS_KNOWN);
                     for owner in owners {
-                        self.judge_known(one, owner);
+                        self.judge_known(one, owner, &mut lost_tails);
                     }
                 }
                 DamageOwners::Unknown => {
@@ -28,14 +30,17 @@ impl<H: Host, R: Replay> Replayer<'_, H, R> {
                     for (id, group) in &self.groups {
                         if group.base < one.to && (group.proven < one.to || !group.is_alone) {
                             Self::suspect(*id, group, one);
+                            lost_tails.insert(*id);
                         }
                     }
                 }
             }
         }
+        let partitions = lost_tails.iter().filter(|id| !id.is_state()).map(|id| &self.groups[id]);
+        partitions.filter(|group| group.is_alone).for_each(|group| group.log.note_lost_tail());
     }
 
-    fn judge_known(&mut self, damage: &Damage, owner: &Owner) {
+    fn judge_known(&mut self, damage: &Damage, owner: &Owner, lost_tails: &mut BTreeSet<GroupId>) {
         let (id, had) = (owner.group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
         let Some(group) = self.groups.get(&id) else {
             ways::take(ways::STATE_LOST);
@@ -54,6 +59,7 @@ impl<H: Host, R: Replay> Replayer<'_, H, R> {
                 ways::take(ways::VOTE_LOST);
             }
             Self::suspect(id, group, damage);
+            lost_tails.extend(entries_lost.then_some(id));
         } else {
             ways::take(ways::DAMAGE_OUTLIVED);
         }

@@ -14,7 +14,7 @@ const WHOLE_AFTER: Duration = Duration::from_secs(30);
 
 impl Nodes {
     /// As a dead disk, and a person who starts the node again over another one.
-    fn lose_disk(&self, node: usize) {
+    pub fn lose_disk(&self, node: usize) {
         self.kill(node);
         self.machine(node).replace_disk();
         self.start(node);

@@ -13,6 +13,7 @@ mod disks;
 mod features;
 mod growth;
 mod healing;
+mod lost_offsets;
 mod nodes;
 mod orders;
 mod reassign;

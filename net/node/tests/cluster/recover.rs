@@ -9,14 +9,14 @@ use flumen_model::{NodeId, Result};
 use flumen_wire::RecoverRequest;
 
 impl Nodes {
-    async fn recover(&self, lost: &[u32], is_confirmed: bool) -> Result<Vec<Loss>> {
+    pub async fn recover(&self, lost: &[u32], is_confirmed: bool) -> Result<Vec<Loss>> {
         Ok(self
             .insist(&RecoverRequest { lost: lost.iter().copied().map(NodeId).collect(), is_confirmed })
             .await?
             .losses)
     }
 
-    fn lose_power(&self, node: usize) {
+    pub fn lose_power(&self, node: usize) {
         self.machine(node).cut_power();
         self.kill(node);
     }
