@@ -45,6 +45,8 @@ fn without_a_majority_produce_and_consume_name_the_cause_and_continue_when_it_is
     let mut cluster = Cluster::start(&[]);
     cluster.node(1).ok(&["topic", "create", "t"]);
     cluster.node(1).produce(&["t"], "one\n");
+    cluster.node(1).ok(&["topic", "create", "jobs", "--set", "queue=true"]);
+    cluster.node(1).produce(&["jobs"], "job\n");
     [2, 3].into_iter().for_each(|id| cluster.take(id).kill());
     let mut waiting =
         [&["produce", "t"][..], &["consume", "t", "--from", "start", "--count", "2"]].map(|args| {
@@ -57,6 +59,7 @@ fn without_a_majority_produce_and_consume_name_the_cause_and_continue_when_it_is
     let causes =
         |notes: &std::path::Path| std::fs::read_to_string(notes).unwrap().matches("majority").count();
     until("both name the cause", || waiting.iter().all(|(_, notes)| causes(notes) > 0));
+    assert!(!cluster.node(1).run(&["queue", "purge", "jobs"]).status.success(), "nothing can be purged");
     cluster.start_nodes(&[2], &[]);
     let printed = collect(waiting[1].0.0.stdout.take().unwrap());
     for (command, notes) in &mut waiting {

@@ -149,6 +149,12 @@ fn purge(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let states = ask.describe(&topic.partitions)?;
+    if states.values().any(|state| state.error.is_some()) {
+        let message = format!(
+            "failed to purge {name}: a partition is unavailable, so nothing was deleted; see `flumen cluster status`"
+        );
+        return Err(Error::new(Code::NotReady, message));
+    }
     let mut records = 0;
     for partition in &topic.partitions {
         let Some(state) = states.get(&partition.group) else { continue };
