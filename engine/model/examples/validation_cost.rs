@@ -37,6 +37,8 @@ fn main() -> Result<()> {
     }
     for _ in 0..ROUNDS {
         for case in &mut cases {
+            // Both measurements find the batches in the CPU's cache, as after a read from the socket.
+            case.batches.iter().try_for_each(|batch| validate(black_box(batch), false))?;
             for (samples, decompresses) in case.samples.iter_mut().zip([false, true]) {
                 let start = Instant::now();
                 case.batches.iter().try_for_each(|batch| validate(black_box(batch), decompresses))?;

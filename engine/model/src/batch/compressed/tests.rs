@@ -174,6 +174,10 @@ fn framings_that_stop_java_consumers_are_refused() {
     let plain = plain_records(5);
     let frames = [compress(Compression::Lz4, &plain[..20]), compress(Compression::Lz4, &plain[20..])];
     assert_refused(Compression::Lz4, 5, &frames.concat());
+    let frame = compress(Compression::Lz4, &plain);
+    let with_empty_block = |at: usize| [&frame[..at], &[0, 0, 0, 0x80], &frame[at..]].concat();
+    validate(Compression::Lz4, 5, &with_empty_block(frame.len() - 4)).unwrap();
+    assert_refused(Compression::Lz4, 5, &with_empty_block(7));
     validate(Compression::Zstd, 1, &zstd_of_zeros(27, 1)).unwrap();
     assert_refused(Compression::Zstd, 1, &zstd_of_zeros(28, 1));
 }

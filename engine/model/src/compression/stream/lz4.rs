@@ -127,6 +127,10 @@ impl Decoder for Lz4<'_> {
             self.output[..bytes].copy_from_slice(block);
             bytes
         };
+        // Some encoders end with an empty block. Java's reader and ours take it for the end of the data.
+        if self.filled == 0 && !self.rest.starts_with(&[0; 4]) {
+            return Err(corrupt("an empty block is not the last one"));
+        }
         let output = &self.output[..self.filled];
         self.decoded_bytes += output.len() as u64;
         if self.has(CONTENT_CHECKSUM) {
