@@ -3,6 +3,7 @@
 
 use crate::connection::{Connection, SOFTWARE};
 use bytes::{Buf, BytesMut};
+use flumen_cores::needs_validation;
 use flumen_engine::{Ack, AckSink, Acks};
 use flumen_io::local::{Either, select2};
 use flumen_io::{Host, Read, Stream};
@@ -107,10 +108,16 @@ impl<H: Host> Connection<H> {
         sink: &Rc<dyn AckSink>,
     ) {
         let head = ProduceHead::split(&body).map(|(head, _)| (head.group(), head.acks()));
-        let validated = match &head {
-            Ok((group, _)) => self.validate(*group, &body[PRODUCE_HEAD_BYTES..]).await,
-            Err(_) => Ok(()),
-        };
+        let mut validated = Ok(());
+        if let Ok((group, _)) = head {
+            let batch = &body[PRODUCE_HEAD_BYTES..];
+            self.shard
+                .warn_of_future_timestamp(group, batch, || (self.client_id.clone(), self.stream.peer_addr()));
+            if needs_validation(batch) {
+                // Boxed to keep its state out of every idle connection's task.
+                validated = Box::pin(self.validate(group, batch)).await;
+            }
+        }
         // After the validation, which may yield: the room must still be there when the batch is proposed.
         self.wait_room(FRAME_HEADER_BYTES + body.len()).await;
         match (head, validated) {
@@ -135,8 +142,6 @@ impl<H: Host> Connection<H> {
 
     /// Validates a batch. If that has to wait, the appends before it go to the journal meanwhile.
     async fn validate(&self, group: GroupId, batch: &[u8]) -> Result<()> {
-        self.shard
-            .warn_of_future_timestamp(group, batch, || (self.client_id.clone(), self.stream.peer_addr()));
         let flush = async {
             self.shard.flush();
             std::future::pending().await

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use flumen_engine::groups::*;
 use flumen_engine::positions::Entry;
+use flumen_engine::retention::{ClusterTime, RetentionPolicy};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
 use flumen_io::mem::{MemHost, MemMachine, MemWorld};
@@ -67,6 +68,12 @@ pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 
             seed: 1,
         };
         let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+        let offsets_retention_ms = shard.limits().group_retention_ms;
+        shard.set_retention_policy(RetentionPolicy {
+            offsets_retention_ms,
+            time: ClusterTime::Local,
+            ..Default::default()
+        });
         shard.start(|error| panic!("the log failed: {error}"));
         let (inbox, say) = (LocalQueue::unbounded(), reports.clone());
         let follower = shard.clone().run_follower(inbox.clone(), move |report| say.try_push(report).unwrap());

@@ -36,5 +36,5 @@ pub use request::{
     GroupImage, GrowTopic, HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
     OffsetsByTime, Producers, Request,
 };
-pub use router::{CONTROLLER, Message, Router};
+pub use router::{CONTROLLER, Message, Router, needs_validation};
 pub use share::{CountShared, ResetShared, SettleShared, ShareWish, SharedRecords, TakeShared};

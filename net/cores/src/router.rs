@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
 use validation::Validation;
+pub use validation::needs_validation;
 
 /// The shard that makes changes of the metadata and coordinates the consumer groups.
 pub const CONTROLLER: ShardId = ShardId(0);

@@ -310,8 +310,11 @@ fn the_newest_journal_file_is_missed_too_and_a_repair_lets_its_partition_go_on()
     // How many there were nobody knows any more.
     assert_eq!(repair(&data, 1), vec![]);
     let node = Node::start(&data);
-    produce(&node, 1, 0..10);
+    let lines: String = (0..10).map(|number| value(1, number) + "\n").collect();
+    node.produce(&["t", "--partition", "1"], &lines);
     assert_serves(&node, 1, 0..10);
+    let log_start = node.json(&["topic", "describe", "t"])["partitions"][1]["log_start"].as_u64().unwrap();
+    assert!(log_start >= RECORDS, "the offsets of the lost records are not used again");
     assert_serves(&node, 0, 0..RECORDS);
 }
 

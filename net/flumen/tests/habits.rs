@@ -157,7 +157,6 @@ fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
         ("check ~/no-such-directory", 64, "error: /"),
         ("produce t --file ~other/x", 64, "written out"),
         ("consume t -o @20261221", 64, "2026-12-21"),
-        ("topic create t -r 3", 64, "follow the cluster"),
         ("topic create t --if-not-exists", 64, "ask first"),
         ("consume t -G g", 64, "--group NAME"),
         ("consume t --timeout-ms 5", 64, "--to-end"),

@@ -57,6 +57,7 @@ fn every_verb_prints_exactly_the_keys_that_are_documented() {
         ("topic create", &["jobs", "--queue"]),
         ("queue stats", &[]),
         ("queue purge", &["jobs"]),
+        ("queue redrive", &["jobs"]),
         ("backup", &[directory.path().join("copy").to_str().unwrap()]),
     ] {
         let args: Vec<&str> = verb.split(' ').chain(more.iter().copied()).collect();

@@ -23,7 +23,8 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
     client: impl FnOnce(MemHost) -> F + Send + 'static,
 ) {
     let kafka = KafkaConfig { broker_per_core, ..listening(([127, 0, 0, 1], KAFKA).into(), 1) };
-    let config = NodeConfig { kafka: Some(kafka), ..config(2) };
+    let mut config = NodeConfig { kafka: Some(kafka), ..config(2) };
+    config.limits.partitions_per_shard_max = 500;
     let seen = run_node(&MemWorld::new(), 1, 2, config, |machine| machine, client);
     assert!(seen.failed.get().is_none(), "{:?}", seen.failed.get());
 }
@@ -36,13 +37,13 @@ impl Client {
         Client(KafkaClient::connect_to(host, ([127, 0, 0, 1], port).into()).await.unwrap())
     }
 
-    /// Commits offset 3 of the topic's first partition, so many times in one request; the codes of the answer.
-    async fn commit(&self, group: &'static str, metadata: &str, times: usize) -> Vec<i16> {
+    /// Commits offset 3 of the topic's first partitions in one request; the codes of the answer.
+    async fn commit(&self, group: &'static str, metadata: &str, partitions: i32) -> Vec<i16> {
         let part = OffsetCommitRequestPartition::default()
             .with_committed_offset(3)
             .with_committed_metadata(Some(text(metadata)));
-        let topic =
-            OffsetCommitRequestTopic::default().with_name(orders()).with_partitions(vec![part; times]);
+        let parts = (0..partitions).map(|number| part.clone().with_partition_index(number));
+        let topic = OffsetCommitRequestTopic::default().with_name(orders()).with_partitions(parts.collect());
         let request =
             OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(vec![topic]);
         let answer: OffsetCommitResponse = self.0.ask_in(Api::OffsetCommit, 8, &request).await;
@@ -96,7 +97,7 @@ fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() 
 #[test]
 fn what_clients_cannot_change_is_refused_with_codes_that_they_take_for_final() {
     on_a_node(false, |host| async move {
-        Asker::connect(&host, 0).await.create("orders", 1).await;
+        Asker::connect(&host, 0).await.create("orders", 1_000).await;
         let client = Client::connect(&host, KAFKA).await;
         // More than the log takes at once.
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 1_000).await, [28; 1_000]);

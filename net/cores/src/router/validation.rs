@@ -67,6 +67,12 @@ impl Drop for LaneGuard {
     }
 }
 
+/// Whether [`Router::validate_batch`] has anything to check.
+pub fn needs_validation(batch: &[u8]) -> bool {
+    BatchView::parse(batch)
+        .is_ok_and(|batch| batch.is_transactional() || batch.compression() != Compression::None)
+}
+
 impl<H: Host> Router<H> {
     /// Refuses a transactional batch, and a compressed batch that consumers could not read unless its topic has turned that
     /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.

@@ -13,10 +13,6 @@ const HINTS: &[(&[&str], &str)] = &[
     (&["produce", "pub", "-P"], "it is `flumen produce TOPIC`"),
     (&["add-partitions"], "it is `flumen topic alter TOPIC --partitions N`, with their number in all"),
     (&["alter-config", "--add-config"], "it is `flumen topic alter TOPIC --set KEY=VALUE`"),
-    (
-        &["--replication-factor", "--replicas", "-r"],
-        "topics follow the cluster; `flumen topic alter TOPIC --replicas N` changes that",
-    ),
     (&["--property"], "keys are read with --key-separator, and printed with --format '%k %v'"),
     (
         &["--reset-offsets", "--to-earliest", "--to-latest", "--execute"],

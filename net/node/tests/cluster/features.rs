@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flumen_cores::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
 use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::mem::{MemHost, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{GroupId, NodeId, Result, ShardId};
 use flumen_node::Secret;
@@ -86,6 +86,25 @@ impl Nodes {
         introduce(&self.host, &roster, self.machine(node).address(PEERS)).await.unwrap()
     }
 
+    /// Forms a cluster whose third node only greets the others, as release 0.1.0. Returns that node's process.
+    pub async fn form_with_older_release(&self) -> MemProcess {
+        (0..2).for_each(|node| self.start(node));
+        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_WRITE_ONCE;
+        let directory = flumen_model::TopicId::from_random(7).0;
+        let old = Identity { node: Some(NodeId(3)), directory, ..stranger(features_known) };
+        let address = self.machine(2).address(PEERS);
+        let process = self.machine(2).start(|_| {
+            let secret = Secret::from_file(SECRET).unwrap();
+            vec![move |host: MemHost| async move {
+                let roster = Rc::new(Roster::new(old, Some(secret)));
+                Door::open(host, roster, address, drop).await.unwrap().run().await;
+            }]
+        });
+        self.wait_ready().await;
+        self.host.sleep(Duration::from_secs(1)).await;
+        process
+    }
+
     /// Grows a cluster of three from a directory that has served alone. It turns features on only when they are used.
     pub async fn grow_from_used_directory(&self) {
         self.start_with(0, |config| config.cluster = None);
@@ -119,23 +138,8 @@ fn a_cluster_of_empty_nodes_of_one_release_has_all_features_and_creates_a_queue_
 #[test]
 fn a_cluster_formed_with_a_node_of_an_older_release_starts_without_features() {
     each_unstarted(1, |nodes| async move {
-        (0..2).for_each(|node| nodes.start(node));
-        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_WRITE_ONCE;
-        let directory = flumen_model::TopicId::from_random(7).0;
-        let old = Identity { node: Some(NodeId(3)), directory, ..stranger(features_known) };
-        let roster = Rc::new(Roster::new(old, Some(Secret::from_file(SECRET).unwrap())));
-        let address = nodes.machine(2).address(PEERS);
-        let _old = nodes.machine(2).start(|_| {
-            let secret = Secret::from_file(SECRET).unwrap();
-            vec![move |host: MemHost| async move {
-                let roster = Rc::new(Roster::new(old, Some(secret)));
-                Door::open(host, roster, address, drop).await.unwrap().run().await;
-            }]
-        });
-        nodes.wait_ready().await;
-        nodes.host.sleep(Duration::from_secs(1)).await;
-        let first = introduce(&nodes.host, &roster, nodes.machine(0).address(PEERS)).await.unwrap();
-        assert_eq!(first.features_needed, 0);
+        let _old = nodes.form_with_older_release().await;
+        assert_eq!(nodes.identity_of(0).await.features_needed, 0);
     });
 }
 

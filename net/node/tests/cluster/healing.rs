@@ -1,7 +1,7 @@
 //! What must not keep a cluster from healing: full disks, slow moves, fresh disks, another controller.
 
-use crate::each;
 use crate::nodes::{Nodes, ms};
+use crate::{each, each_unstarted};
 use flumen_io::Host;
 use flumen_io::local::join2;
 use flumen_model::cluster::{Order, Progress};
@@ -110,8 +110,9 @@ fn a_node_that_was_emptied_as_dead_gets_its_share_back_from_the_next_controller_
 
 #[test]
 fn only_the_replacement_of_a_node_turns_moves_on_while_nobody_knows_its_release() {
-    each(1, |nodes| async move {
-        (0..3).for_each(|node| nodes.kill(node));
+    each_unstarted(1, |nodes| async move {
+        nodes.form_with_older_release().await.kill();
+        (0..2).for_each(|node| nodes.kill(node));
         (0..2).for_each(|node| nodes.start(node));
         nodes.host.sleep(ms(6_000)).await;
         let refused = nodes.order(Order::Balance).await.unwrap_err().message;
