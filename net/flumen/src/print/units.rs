@@ -11,6 +11,12 @@ pub(crate) fn if_known(is_known: bool, text: String) -> String {
     if is_known { text } else { UNKNOWN.to_owned() }
 }
 
+/// A number of records that is a difference of offsets. It is unknown where it includes the gap that follows a data loss: that
+/// is at least 5 * 10^11 offsets without any bytes.
+pub(crate) fn record_count(offsets: u64, bytes: u64) -> String {
+    if_known(offsets < 500_000_000_000 || offsets <= bytes, count(offsets))
+}
+
 /// `a, b, c, d, e and 295 more`, given the first names of `total`.
 pub(crate) fn names(first: &[String], total: u64) -> String {
     const SHOWN_MAX: usize = 5;
@@ -88,6 +94,13 @@ pub(crate) fn per_second(number: u64, took: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_record_count_across_an_offset_gap_is_unknown() {
+        assert_eq!(record_count(1_000_000_000_150, 1 << 30), UNKNOWN);
+        assert_eq!(record_count(1_000_000_000_150, 1 << 47), "1,000,000,000,150");
+        assert_eq!(record_count(50_000, 900), "50,000", "compressed records");
+    }
 
     #[test]
     fn counts_have_a_comma_at_every_thousand() {

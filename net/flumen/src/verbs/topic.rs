@@ -256,7 +256,10 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
             table.row([
                 topic.name.clone(),
                 units::count(topic.partitions as u64),
-                units::if_known(topic.partitions_unavailable == 0, units::count(topic.records)),
+                units::if_known(
+                    topic.partitions_unavailable == 0,
+                    units::record_count(topic.records, topic.bytes),
+                ),
                 units::if_known(topic.partitions_unavailable == 0, units::bytes(topic.bytes)),
                 topic.state.to_owned(),
             ]);
@@ -405,7 +408,7 @@ impl Described {
                 partition.group.to_string(),
                 known(partition.log_start.to_string()),
                 known(partition.high_watermark.to_string()),
-                known(units::count(partition.records)),
+                known(units::record_count(partition.records, partition.bytes)),
                 known(units::bytes(partition.bytes)),
                 match partition.damaged_from {
                     Some(offset) => format!("damaged from offset {offset}"),

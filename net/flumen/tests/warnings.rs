@@ -1,4 +1,4 @@
-//! The log's warnings about retention, which an operator must be able to act on.
+//! The log's warnings about topics, which an operator must be able to act on.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod common;
@@ -79,4 +79,14 @@ fn a_future_timestamp_is_accepted_and_its_client_is_named_once() {
     assert_eq!(records(&node, "readings"), 2);
     let [warning] = &warnings(node, "readings")[..] else { panic!("one warning is expected") };
     assert!(warning["client_id"].as_str().unwrap().contains("sensor-7"), "{warning}");
+}
+
+#[test]
+fn a_min_insync_replicas_above_the_replicas_is_named_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Node::start_with(&directory.path().join("data"), 2, &["log_format=json"]);
+    node.ok(&["topic", "create", "orders", "--partitions", "4", "--set", "min.insync.replicas=2"]);
+    node.ok(&["topic", "alter", "orders", "--set", "retention.ms=-1"]);
+    let [warning] = &warnings(node, "orders")[..] else { panic!("one warning is expected") };
+    assert!(warning["min_insync_replicas"] == 2 && warning["replicas"] == 1, "{warning}");
 }
