@@ -251,7 +251,10 @@ impl Trouble {
             Kind::WallClock => {
                 machine.world().set_wall_clock(self.wall_error_ms(site.number), i64::from(self.degree) * 100);
                 scene.host.sleep(lasts).await;
-                machine.world().set_wall_clock(0, 0);
+                // The first node's stays wrong until all troubles end: retention needs two periods to act on it.
+                if site.number != 0 {
+                    machine.world().set_wall_clock(0, 0);
+                }
             }
             Kind::Jitter => {
                 site.change_faults(|faults| {
