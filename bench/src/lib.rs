@@ -21,5 +21,5 @@ mod sys;
 pub mod verbs;
 
 pub use args::BenchArgs;
-pub use floor::{HostEntry, Place};
+pub use floor::{BackendEntry, Place};
 pub use run::{World, deliver, run, run_verb};

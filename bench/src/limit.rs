@@ -12,7 +12,7 @@ pub enum Base {
     /// The same figure of another part in the same round.
     Part(&'static str),
     /// The same figure of the same part on the host that is measured beside.
-    HostBeside,
+    OtherBackend,
     /// The same as of a part, divided by the bytes that the disk wrote for each payload byte of the judged part.
     PartByAmplification(&'static str),
 }
@@ -55,16 +55,16 @@ impl Limit {
         let mut claim = Claim::judge(self.name(), self.part, self.sense, self.limit, &ratios);
         let beside = all.iter().filter_map(|series| beside(series, self.part));
         claim.beside = beside
-            .filter_map(|host| Some((host.to_owned(), Spread::of(self.ratios(all, host)?)?.median)))
+            .filter_map(|backend| Some((backend.to_owned(), Spread::of(self.ratios(all, backend)?)?.median)))
             .collect();
         Some(claim.over(part.journal()))
     }
 
     /// What is held against the limit, round by round, on a host beside or on the one that is judged (no name).
-    fn ratios(&self, all: &[Series], host: &str) -> Option<Vec<f64>> {
-        let part = find_on(all, self.part, host)?;
+    fn ratios(&self, all: &[Series], backend: &str) -> Option<Vec<f64>> {
+        let part = find_on(all, self.part, backend)?;
         let bases =
-            self.bases.iter().map(|base| base.series(all, self.part, host)).collect::<Option<Vec<_>>>()?;
+            self.bases.iter().map(|base| base.series(all, self.part, backend)).collect::<Option<Vec<_>>>()?;
         let least = |round: usize| {
             let judged = &part.samples[round];
             let values = self.bases.iter().zip(&bases).map(|(base, series)| {
@@ -93,24 +93,24 @@ impl Limit {
 
 impl Base {
     /// The rounds that it means: none where it needs none, `None` where they are missing.
-    fn series<'a>(&self, all: &'a [Series], judged: &str, host: &str) -> Option<Option<&'a Series>> {
+    fn series<'a>(&self, all: &'a [Series], judged: &str, backend: &str) -> Option<Option<&'a Series>> {
         match self {
             Base::One => Some(None),
             // Some floors are measured on each host, others once for all.
             Base::Part(name) | Base::PartByAmplification(name) => {
-                find_on(all, name, host).or_else(|| find(all, name)).map(Some)
+                find_on(all, name, backend).or_else(|| find(all, name)).map(Some)
             }
-            Base::HostBeside if host.is_empty() => {
+            Base::OtherBackend if backend.is_empty() => {
                 all.iter().find(|series| beside(series, judged).is_some()).map(Some)
             }
-            Base::HostBeside => None,
+            Base::OtherBackend => None,
         }
     }
 
     fn text(&self) -> Option<String> {
         match self {
             Base::One => None,
-            Base::HostBeside => Some("the host beside".to_owned()),
+            Base::OtherBackend => Some("the host beside".to_owned()),
             Base::Part(name) => Some((*name).to_owned()),
             Base::PartByAmplification(name) => Some(format!("{name} ÷ amplification")),
         }
@@ -127,10 +127,10 @@ fn beside<'a>(series: &'a Series, part: &str) -> Option<&'a str> {
     series.name.strip_prefix(part)?.strip_prefix('.')
 }
 
-fn find_on<'a>(all: &'a [Series], part: &str, host: &str) -> Option<&'a Series> {
-    match host {
+fn find_on<'a>(all: &'a [Series], part: &str, backend: &str) -> Option<&'a Series> {
+    match backend {
         "" => find(all, part),
-        _ => all.iter().find(|series| beside(series, part) == Some(host)),
+        _ => all.iter().find(|series| beside(series, part) == Some(backend)),
     }
 }
 

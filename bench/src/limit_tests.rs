@@ -69,7 +69,7 @@ fn a_claim_tells_the_same_of_the_host_beside_against_its_own_floor() {
     ];
     let claim = Limit::at_least("part", Figure::Bytes, 0.4, vec![Base::Part("echo")]).judge(&all).unwrap();
     assert_eq!((claim.measured.median, claim.beside["other"]), (0.5, 2.0));
-    let claim = Limit::at_least("part", Figure::Bytes, 1.0, vec![Base::HostBeside]).judge(&all).unwrap();
+    let claim = Limit::at_least("part", Figure::Bytes, 1.0, vec![Base::OtherBackend]).judge(&all).unwrap();
     assert_eq!((claim.measured.median, claim.verdict), (0.625, Verdict::Missed));
     assert!(claim.beside.is_empty(), "it is what the other is held against");
 }

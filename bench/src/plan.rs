@@ -4,7 +4,7 @@
 use crate::args::Common;
 use crate::fault::failed;
 use crate::floor::scratch::ScratchDir;
-use crate::floor::{FileSizes, HostEntry, Pins, Stage};
+use crate::floor::{BackendEntry, FileSizes, Pins, Stage};
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
 use crate::measure::journal::TURNS_MIN;
@@ -69,9 +69,9 @@ pub struct Ground {
     /// Where the parts play.
     pub stage: Arc<Stage>,
     /// The host that is measured.
-    pub host: HostEntry,
+    pub backend: BackendEntry,
     /// Others that are measured beside it.
-    pub beside: Vec<HostEntry>,
+    pub other_backends: Vec<BackendEntry>,
     /// The machine.
     pub facts: Facts,
     started: String,
@@ -79,8 +79,8 @@ pub struct Ground {
 
 impl Ground {
     /// Chooses host and CPUs and writes the files of the floors.
-    pub fn prepare(common: &Common, hosts: &[HostEntry]) -> Result<Ground> {
-        let (host, beside) = choose(hosts, &common.host)?;
+    pub fn prepare(common: &Common, backends: &[BackendEntry]) -> Result<Ground> {
+        let (backend, other_backends) = choose(backends, &common.host)?;
         let pins = Pins::choose(&common.cpus.0)?;
         let cpus =
             crate::sys::allowed_cpus().map_err(|e| failed("cannot ask which CPUs are allowed", e))?.len();
@@ -89,34 +89,34 @@ impl Ground {
         ScratchDir::go_with_signals(&common.dir)?;
         let stage = Arc::new(Stage::build(&common.dir, pins, device, FileSizes::FULL)?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        Ok(Ground { stage, host, beside, facts, started: utc(now) })
+        Ok(Ground { stage, backend, other_backends, facts, started: utc(now) })
     }
 }
 
 impl Ground {
     /// What the names of a host's parts end in: nothing for the one that is measured, else its name.
-    pub fn suffix(&self, host: &HostEntry) -> String {
-        if host.name() == self.host.name() { String::new() } else { format!(".{}", host.name()) }
+    pub fn suffix(&self, backend: &BackendEntry) -> String {
+        if backend.name() == self.backend.name() { String::new() } else { format!(".{}", backend.name()) }
     }
 }
 
 /// The host that is measured, and those beside it; without names the default alone.
-fn choose(hosts: &[HostEntry], wanted: &[String]) -> Result<(HostEntry, Vec<HostEntry>)> {
+fn choose(backends: &[BackendEntry], wanted: &[String]) -> Result<(BackendEntry, Vec<BackendEntry>)> {
     let find = |name: &String| {
-        hosts.iter().find(|host| host.name() == name).cloned().ok_or_else(|| {
-            let names = hosts.iter().map(HostEntry::name).collect::<Vec<_>>().join(", ");
+        backends.iter().find(|backend| backend.name() == name).cloned().ok_or_else(|| {
+            let names = backends.iter().map(BackendEntry::name).collect::<Vec<_>>().join(", ");
             Error::new(Code::InvalidSetting, format!("there is no host '{name}' here; there are: {names}"))
         })
     };
     let mut chosen = wanted.iter().map(find).collect::<Result<Vec<_>>>()?;
     if chosen.is_empty() {
-        chosen.extend(hosts.first().cloned());
+        chosen.extend(backends.first().cloned());
     }
     if chosen.is_empty() {
         return Err(Error::new(Code::Unsupported, "no host can run on this machine: see `flumen start`"));
     }
-    let host = chosen.remove(0);
-    Ok((host, chosen))
+    let backend = chosen.remove(0);
+    Ok((backend, chosen))
 }
 
 /// Runs a plan and writes its document.
@@ -131,7 +131,7 @@ pub fn execute(mut plan: Plan, ground: &Ground, common: &Common) -> Result<Docum
     })?;
     let mut document = Document::of(plan.bench, &all, &plan.result, &plan.floor, &plan.host_floor);
     document.claims = plan.limits.iter().filter_map(|limit| limit.judge(&all)).collect();
-    document.host = ground.host.name().to_owned();
+    document.host = ground.backend.name().to_owned();
     document.durability = plan.durability;
     document.started = ground.started.clone();
     document.machine = ground.facts.clone();

@@ -3,7 +3,7 @@
 use crate::args::{BenchArgs, Common, Verb};
 use crate::cluster::{self, Members};
 use crate::fault::failed;
-use crate::floor::HostEntry;
+use crate::floor::BackendEntry;
 use crate::growth;
 use crate::plan::{Ground, execute};
 use crate::report::progress::Progress;
@@ -26,7 +26,7 @@ const FAILED: u8 = 2;
 #[derive(Clone)]
 pub struct World {
     /// The hosts that a node can run on, the default first.
-    pub hosts: Vec<HostEntry>,
+    pub backends: Vec<BackendEntry>,
     /// Where nodes come from; without them only the floors can be measured.
     pub nodes: Option<Arc<dyn Nodes>>,
     /// The same for nodes that form a cluster.
@@ -86,7 +86,8 @@ fn prove(common: &Common, seed: Option<u64>, origin: cluster::Origin<'_>, world:
 
 /// Runs works at three sizes and prints how time and memory grow; whether no faster than the work.
 fn grow(common: &Common, gigabytes: u32, world: &World) -> Result<bool> {
-    let report = growth::run(&Ground::prepare(common, &world.hosts)?, common, &**world.nodes()?, gigabytes)?;
+    let report =
+        growth::run(&Ground::prepare(common, &world.backends)?, common, &**world.nodes()?, gigabytes)?;
     print(if common.json_only { report.json() + "\n" } else { report.text() })?;
     common.json.as_ref().map_or(Ok(()), |file| write(file, &(report.json() + "\n")))?;
     common.html.as_ref().map_or(Ok(()), |file| write(file, &report.page()))?;
@@ -98,17 +99,17 @@ pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
     let common = match args.verb {
         Verb::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
         Verb::Hosts if args.common.host.is_empty() => {
-            let host = world.hosts.iter().map(|host| host.name().to_owned()).collect();
+            let host = world.backends.iter().map(|host| host.name().to_owned()).collect();
             Common { host, ..args.common.clone() }
         }
         _ => args.common.clone(),
     };
     let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
-    let ground = Ground::prepare(&common, &world.hosts)?;
+    let ground = Ground::prepare(&common, &world.backends)?;
     let plan = match args.verb {
         Verb::Floor { runs: false } => verbs::floor::plan(&ground),
         Verb::Floor { runs: true } => verbs::floor::runs(&ground),
-        Verb::Hosts => verbs::hosts::plan(&ground, &common, world.nodes()?)?,
+        Verb::Hosts => verbs::backends::plan(&ground, &common, world.nodes()?)?,
         Verb::Ack => verbs::ack::plan(&ground, &common, world.nodes()?)?,
         Verb::Load => verbs::load::plan(&ground, &common, world.nodes()?)?,
         Verb::Read => verbs::read::plan(&ground, &common, world.nodes()?)?,

@@ -4,7 +4,7 @@
 use crate::Records;
 use crate::metadata::{MetadataView, state_replica};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_log::recovery::{self, Replay};
 use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec};
@@ -71,25 +71,25 @@ impl LogEvents for Machines {
 }
 
 /// See the head of this file.
-pub struct BackupShard<H: Host> {
-    host: H,
+pub struct BackupShard<B: IoBackend> {
+    backend: B,
     id: ShardId,
-    log: Rc<ShardLog<H>>,
+    log: Rc<ShardLog<B>>,
     machines: Rc<Machines>,
 }
 
-impl<H: Host> BackupShard<H> {
+impl<B: IoBackend> BackupShard<B> {
     /// Opens it. Nothing is written but within [`BackupShard::write`].
     ///
     /// # Errors
     /// It cannot be read, or a node has run on it.
-    pub async fn open(host: &H, spec: ShardLogSpec) -> Result<BackupShard<H>> {
+    pub async fn open(backend: &B, spec: ShardLogSpec) -> Result<BackupShard<B>> {
         let (id, mut machines) = (spec.shard, Machines::default());
-        let log = recovery::recover(host, spec, &mut machines).await?.log;
+        let log = recovery::recover(backend, spec, &mut machines).await?.log;
         if log.groups().iter().any(|group| group.state().hard_state.vote != ReplicaId::NONE) {
             return Err(was_started());
         }
-        Ok(BackupShard { host: host.clone(), id, log, machines: Rc::new(machines) })
+        Ok(BackupShard { backend: backend.clone(), id, log, machines: Rc::new(machines) })
     }
 
     /// Has the journal at work beside `work`, and closes it.
@@ -112,7 +112,7 @@ impl<H: Host> BackupShard<H> {
     }
 
     /// Its log.
-    pub fn log(&self) -> &ShardLog<H> {
+    pub fn log(&self) -> &ShardLog<B> {
         &self.log
     }
 
@@ -191,7 +191,7 @@ impl<H: Host> BackupShard<H> {
             }
         }
         self.finish(&log, &image).await?;
-        log.segments().expect("a partition has segments").trim(&self.host, log.log_start()).await
+        log.segments().expect("a partition has segments").trim(&self.backend, log.log_start()).await
     }
 
     /// Makes durable what a partition has whose copy did not come to its end, and tells where that ends.
@@ -212,13 +212,13 @@ impl<H: Host> BackupShard<H> {
     }
 
     /// The machine comes last: it speaks of all records of its image.
-    async fn finish(&self, log: &Rc<GroupLog<H>>, image: &GroupState) -> Result<()> {
+    async fn finish(&self, log: &Rc<GroupLog<B>>, image: &GroupState) -> Result<()> {
         self.log.follow_image(log, image, image.next_offset);
         self.machines.0.borrow_mut().insert(log.group(), image.machine.clone());
         self.checkpoint(log).await
     }
 
-    async fn checkpoint(&self, log: &Rc<GroupLog<H>>) -> Result<()> {
+    async fn checkpoint(&self, log: &Rc<GroupLog<B>>) -> Result<()> {
         self.wait_room().await;
         self.log.checkpoint(log, &*self.machines).await?;
         self.log.hurry();

@@ -14,7 +14,7 @@ use crate::retention::RetentionCoordinator;
 use crate::shard::Shard;
 use crate::state_group::{StateGroup, StateMachine};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::Pieces;
 use flumen_log::superblock::Feature;
@@ -109,11 +109,11 @@ impl StateMachine for Positions {
 pub(crate) type PositionOutcome = Taker<Result<Result<positions::Outcome>>>;
 
 /// The control groups, and what shard 0 knows of its followers.
-pub struct Control<H: Host> {
+pub struct Control<B: IoBackend> {
     /// Group 0.
-    pub metadata: StateGroup<H, Metadata>,
+    pub metadata: StateGroup<B, Metadata>,
     /// Subscriptions' positions.
-    pub positions: StateGroup<H, Positions>,
+    pub positions: StateGroup<B, Positions>,
     /// Consumer groups.
     pub(crate) desk: Desk,
     node: NodeId,
@@ -135,13 +135,13 @@ pub struct Control<H: Host> {
     pub defaults_changed: Notify,
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     pub(crate) fn new(
-        metadata: StateGroup<H, Metadata>,
-        positions: StateGroup<H, Positions>,
+        metadata: StateGroup<B, Metadata>,
+        positions: StateGroup<B, Positions>,
         node: NodeId,
         limits: &Limits,
-    ) -> Control<H> {
+    ) -> Control<B> {
         Control {
             node,
             metadata,
@@ -232,12 +232,12 @@ impl<H: Host> Control<H> {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The control groups.
     ///
     /// # Errors
     /// [`Code::WrongShard`] on every other shard.
-    pub fn control_or_refuse(&self) -> Result<&Control<H>> {
+    pub fn control_or_refuse(&self) -> Result<&Control<B>> {
         self.control().ok_or_else(|| {
             Error::new(
                 Code::WrongShard,
@@ -320,7 +320,7 @@ impl<H: Host> Shard<H> {
     /// # Errors
     /// A directory whose metadata belong to another node or number of shards, or are damaged.
     pub async fn start_control(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
-        let now = UnixMillis(self.host.wall_ms());
+        let now = UnixMillis(self.backend.wall_ms());
         let control = self.control_or_refuse()?;
         if control.positions.is_damaged() {
             tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
@@ -368,7 +368,7 @@ impl<H: Host> Shard<H> {
         control.all_follow(version, &self.closing).await?;
         self.begin_groups();
         let this = self.clone();
-        drop(self.host.spawn(async move { this.note_who_is_away().await }));
+        drop(self.backend.spawn(async move { this.note_who_is_away().await }));
         Ok(())
     }
 
@@ -431,13 +431,13 @@ impl<H: Host> Shard<H> {
             self.take_discarded().into_iter().for_each(|told| report(Report::Wishes(Box::new(told))));
             if !std::mem::replace(&mut cleaned, true) {
                 let this = self.clone();
-                drop(self.host.spawn(async move { this.clean_up().await }));
+                drop(self.backend.spawn(async move { this.clean_up().await }));
                 let say = report.clone();
                 let wish = move |command| say(Report::Wishes(Box::new(command)));
-                drop(self.host.spawn(self.clone().renew_damaged(wish)));
+                drop(self.backend.spawn(self.clone().renew_damaged(wish)));
                 let (this, report) = (self.clone(), report.clone());
                 let tell = move || report(Report::Refilled { shard });
-                drop(self.host.spawn(async move { this.tell_when_refilled(tell).await }));
+                drop(self.backend.spawn(async move { this.tell_when_refilled(tell).await }));
             }
             for topic in news.purge {
                 self.purge_in_background(topic, report.clone());
@@ -452,10 +452,10 @@ impl<H: Host> Shard<H> {
             return;
         }
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             while let Err(error) = this.purge(topic).await {
                 tracing::error!(%topic, %error, "a deleted topic's files cannot be purged yet");
-                this.host.sleep(PURGE_AGAIN).await;
+                this.backend.sleep(PURGE_AGAIN).await;
                 if this.closing.get() {
                     return;
                 }

@@ -18,7 +18,7 @@ use crate::producers::{BatchSequence, Check, ProducerState, Producers};
 use crate::recent::Recent;
 use crate::replicated::{Role, is_alone};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::{Damaged, GroupLog};
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::Limits;
@@ -62,8 +62,8 @@ pub struct Watch(usize);
 type Watching = (Rc<dyn Watcher>, u64);
 
 /// One partition.
-pub struct Partition<H: Host> {
-    pub(crate) log: Rc<GroupLog<H>>,
+pub struct Partition<B: IoBackend> {
+    pub(crate) log: Rc<GroupLog<B>>,
     pub(crate) topic: TopicId,
     pub(crate) number: PartitionNumber,
     /// `None` while acked data is missing: then it neither leads nor votes.
@@ -101,13 +101,13 @@ pub struct Partition<H: Host> {
     pub(crate) load: Load,
 }
 
-impl<H: Host> Partition<H> {
+impl<B: IoBackend> Partition<B> {
     pub(crate) fn new(
-        log: Rc<GroupLog<H>>,
+        log: Rc<GroupLog<B>>,
         driver: Option<Driver>,
         machine: Machine,
         settings: Rc<TopicSettings>,
-    ) -> Partition<H> {
+    ) -> Partition<B> {
         let (topic, number) = (log.state().topic, log.state().partition);
         let next_offset = Cell::new(log.high_watermark());
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);

@@ -2,7 +2,7 @@
 //! committed entries change.
 
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::GroupLog;
 use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, NodeId, Offset, Result, ShardId};
@@ -12,9 +12,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 /// One group's replica on this shard.
-pub(crate) trait Replicated<H: Host> {
+pub(crate) trait Replicated<B: IoBackend> {
     /// Its log.
-    fn log(&self) -> &Rc<GroupLog<H>>;
+    fn log(&self) -> &Rc<GroupLog<B>>;
     /// Its driver; `None` while acked data is missing: then it neither leads nor votes.
     fn driver(&self) -> &RefCell<Option<Driver>>;
     /// Whether it stands among the groups that the next flush looks at.
@@ -55,7 +55,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The role of a driver whose state machine is where `log` says.
-    pub(crate) fn of<H: Host>(driver: Option<&Driver>, log: &GroupLog<H>) -> Role {
+    pub(crate) fn of<B: IoBackend>(driver: Option<&Driver>, log: &GroupLog<B>) -> Role {
         match driver.filter(|driver| driver.is_leader()).map(Driver::term) {
             None => Role::Follows,
             Some(term) if log.state().start.term == term && !log.has_holes() => Role::Serves(term),
@@ -73,7 +73,7 @@ impl Role {
 }
 
 /// Whether a group has no other replica: nobody else can lead it, and no time is needed for it.
-pub(crate) fn is_alone<H: Host>(log: &GroupLog<H>) -> bool {
+pub(crate) fn is_alone<B: IoBackend>(log: &GroupLog<B>) -> bool {
     let state = log.state();
     state.start.conf.is_sole_voter(state.replica) && state.start.conf.learners.is_empty()
 }

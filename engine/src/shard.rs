@@ -50,7 +50,7 @@ use crate::partition::{Partition, move_log_start_command};
 use crate::replicated::{Peers, is_alone};
 use crate::table::{GroupTable, sorted_keys};
 use bytes::{Bytes, BytesMut};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::Traces;
@@ -76,13 +76,13 @@ const FOLLOWERS_WAIT: Duration = Duration::from_secs(1);
 pub(crate) const UNFLUSHED_BYTES_MAX: usize = 256 * 1024;
 
 /// One shard. Lives on one core, behind an `Rc`.
-pub struct Shard<H: Host> {
-    pub(crate) host: H,
+pub struct Shard<B: IoBackend> {
+    pub(crate) backend: B,
     pub(crate) node: NodeId,
     id: ShardId,
     pub(crate) limits: Limits,
     pub(crate) topic_defaults: TopicSettings,
-    pub(crate) log: Rc<ShardLog<H>>,
+    pub(crate) log: Rc<ShardLog<B>>,
     /// What recovery saw of groups that it could not put back.
     traces: Traces,
     /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
@@ -92,8 +92,8 @@ pub struct Shard<H: Host> {
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.
     strangers: RefCell<BTreeSet<GroupId>>,
     seed: u64,
-    pub(crate) partitions: RefCell<GroupTable<Rc<Partition<H>>>>,
-    pub(crate) control: Option<Control<H>>,
+    pub(crate) partitions: RefCell<GroupTable<Rc<Partition<B>>>>,
+    pub(crate) control: Option<Control<B>>,
     pub(crate) view: RefCell<MetadataView>,
     /// Where newer ones come in.
     pub(crate) inbox: RefCell<Option<LocalQueue<Follow>>>,
@@ -124,7 +124,7 @@ pub struct Shard<H: Host> {
     slab: RefCell<BytesMut>,
     unflushed_bytes: Cell<usize>,
     /// Groups of deleted topics whose files are not purged yet.
-    retiring: RefCell<BTreeMap<TopicId, Vec<Rc<GroupLog<H>>>>>,
+    retiring: RefCell<BTreeMap<TopicId, Vec<Rc<GroupLog<B>>>>>,
     /// Retired replicas whose files are gone, and whether the controller was told; until the metadata have forgotten them.
     discarded: RefCell<BTreeMap<(GroupId, ReplicaId), bool>>,
     /// Deleted topics that a task of this shard is purging.
@@ -142,7 +142,7 @@ pub struct Shard<H: Host> {
     batch_bytes_max: usize,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The shard's number.
     pub fn id(&self) -> ShardId {
         self.id
@@ -159,12 +159,12 @@ impl<H: Host> Shard<H> {
     }
 
     /// The core's door to the machine.
-    pub fn host(&self) -> &H {
-        &self.host
+    pub fn backend(&self) -> &B {
+        &self.backend
     }
 
     /// The shard's log, for its figures.
-    pub fn log(&self) -> &ShardLog<H> {
+    pub fn log(&self) -> &ShardLog<B> {
         &self.log
     }
 
@@ -174,7 +174,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// The control groups, on shard 0.
-    pub fn control(&self) -> Option<&Control<H>> {
+    pub fn control(&self) -> Option<&Control<B>> {
         self.control.as_ref()
     }
 
@@ -187,7 +187,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`Code::WrongShard`] with the owner's number, [`Code::NotLeader`] where that is another node, or [`Code::UnknownTopic`].
-    pub fn partition(&self, group: GroupId) -> Result<Rc<Partition<H>>> {
+    pub fn partition(&self, group: GroupId) -> Result<Rc<Partition<B>>> {
         if let Some(partition) = self.partitions.borrow().get(&group) {
             return Ok(partition.clone());
         }
@@ -214,7 +214,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// All partitions, by group.
-    pub fn partitions(&self) -> Vec<Rc<Partition<H>>> {
+    pub fn partitions(&self) -> Vec<Rc<Partition<B>>> {
         let partitions = self.partitions.borrow();
         sorted_keys(&partitions).iter().map(|group| partitions[group].clone()).collect()
     }
@@ -238,7 +238,7 @@ impl<H: Host> Shard<H> {
         if bytes > ORDINARY_BATCH_BYTES_MAX {
             self.take_on_large(group, bytes).await;
         }
-        let until = self.host.now().plus(FOLLOWERS_WAIT);
+        let until = self.backend.now().plus(FOLLOWERS_WAIT);
         loop {
             let crowded = !self.admits(bytes);
             let partition = self.partitions.borrow().get(&group).cloned();
@@ -248,7 +248,7 @@ impl<H: Host> Shard<H> {
             {
                 return;
             }
-            if !crowded && self.host.now() > until {
+            if !crowded && self.backend.now() > until {
                 partition.iter().for_each(|partition| partition.note_stuck());
             }
             self.flush();
@@ -377,7 +377,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> LogEvents for Shard<H> {
+impl<B: IoBackend> LogEvents for Shard<B> {
     fn durable(&self, readys: &[(GroupId, u64)]) {
         for &(group, number) in readys {
             self.with_group(group, |replica| self.advance(replica, Some(number)));

@@ -6,7 +6,7 @@ use crate::oneshot::{Giver, Taker, oneshot};
 use crate::recent::Recent;
 use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::{GroupLog, Pieces};
 use flumen_model::node::limits::{Limits, STATE_COMMAND_BYTES_MAX};
@@ -52,8 +52,8 @@ struct Waiter<T> {
 }
 
 /// One internal group.
-pub struct StateGroup<H: Host, M: StateMachine> {
-    pub(crate) log: Rc<GroupLog<H>>,
+pub struct StateGroup<B: IoBackend, M: StateMachine> {
+    pub(crate) log: Rc<GroupLog<B>>,
     pub(crate) driver: RefCell<Option<Driver>>,
     machine: RefCell<M>,
     /// Another replica's, to be taken over.
@@ -70,8 +70,8 @@ pub struct StateGroup<H: Host, M: StateMachine> {
     told: Cell<(ReplicaId, Term)>,
 }
 
-impl<H: Host, M: StateMachine> StateGroup<H, M> {
-    pub(crate) fn new(log: Rc<GroupLog<H>>, driver: Option<Driver>, machine: M) -> StateGroup<H, M> {
+impl<B: IoBackend, M: StateMachine> StateGroup<B, M> {
+    pub(crate) fn new(log: Rc<GroupLog<B>>, driver: Option<Driver>, machine: M) -> StateGroup<B, M> {
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = Recent::new(start, log.take_replayed());
         let last = |driver: &Driver| Some((driver.last_index(), driver.term_at(driver.last_index())?));
@@ -192,8 +192,8 @@ impl<H: Host, M: StateMachine> StateGroup<H, M> {
     }
 }
 
-impl<H: Host, M: StateMachine> Replicated<H> for StateGroup<H, M> {
-    fn log(&self) -> &Rc<GroupLog<H>> {
+impl<B: IoBackend, M: StateMachine> Replicated<B> for StateGroup<B, M> {
+    fn log(&self) -> &Rc<GroupLog<B>> {
         &self.log
     }
 

@@ -5,7 +5,7 @@ use crate::linger::linger;
 use bytes::{Buf, BytesMut};
 use flumen_engine::Shard;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Listener, Read, Stream};
+use flumen_io::{IoBackend, Listener, Read, Stream};
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::{FrameKind, HelloRequest, Opening, encode_error, read_opening};
 use std::cell::Cell;
@@ -34,9 +34,9 @@ pub struct Handoff<P> {
 }
 
 /// Accepts for the whole node.
-pub struct Acceptor<H: Host> {
+pub struct Acceptor<B: IoBackend> {
     /// One of this core.
-    shard: Rc<Shard<H>>,
+    shard: Rc<Shard<B>>,
     shards: u16,
     open: Arc<AtomicUsize>,
     /// Those that are being refused for want of room. They take no place from others.
@@ -44,17 +44,17 @@ pub struct Acceptor<H: Host> {
     /// The node does not serve yet.
     is_waiting: Cell<bool>,
     /// Takes a connection to a shard's core.
-    send: Box<dyn Fn(ShardId, Handoff<H::Parts>)>,
+    send: Box<dyn Fn(ShardId, Handoff<B::Parts>)>,
 }
 
-impl<H: Host> Acceptor<H> {
+impl<B: IoBackend> Acceptor<B> {
     /// A door. `send` must pass each connection on, and `open` counts the node's connections.
     pub fn new(
-        shard: Rc<Shard<H>>,
+        shard: Rc<Shard<B>>,
         shards: u16,
         open: Arc<AtomicUsize>,
-        send: impl Fn(ShardId, Handoff<H::Parts>) + 'static,
-    ) -> Rc<Acceptor<H>> {
+        send: impl Fn(ShardId, Handoff<B::Parts>) + 'static,
+    ) -> Rc<Acceptor<B>> {
         Rc::new(Acceptor {
             shard,
             shards,
@@ -66,7 +66,7 @@ impl<H: Host> Acceptor<H> {
     }
 
     /// Accepts until the listener closes.
-    pub async fn run(self: Rc<Self>, listener: Rc<H::Listener>, closing: impl Fn() -> bool) {
+    pub async fn run(self: Rc<Self>, listener: Rc<B::Listener>, closing: impl Fn() -> bool) {
         let mut is_failing = false;
         while !closing() {
             match listener.accept().await {
@@ -79,7 +79,7 @@ impl<H: Host> Acceptor<H> {
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(%error, "connections wait: none can be accepted now");
                     }
-                    self.shard.host().sleep(ACCEPT_PAUSE).await;
+                    self.shard.backend().sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
@@ -93,15 +93,15 @@ impl<H: Host> Acceptor<H> {
         begun
     }
 
-    fn welcome(self: &Rc<Self>, stream: H::Stream) {
+    fn welcome(self: &Rc<Self>, stream: B::Stream) {
         if self.open.load(Ordering::Relaxed) >= self.shard.limits().connections_max {
             return self.refuse(stream);
         }
         self.open.fetch_add(1, Ordering::Relaxed);
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             let limit = Duration::from_millis(this.shard.limits().handshake_ms_max);
-            let opened = match timeout(this.shard.host(), limit, this.open(&stream)).await {
+            let opened = match timeout(this.shard.backend(), limit, this.open(&stream)).await {
                 Ok(opened) => opened,
                 Err(_) => Err(Error::new(Code::Timeout, "no hello came in time")),
             };
@@ -116,19 +116,19 @@ impl<H: Host> Acceptor<H> {
     }
 
     /// There is no room for it.
-    fn refuse(self: &Rc<Self>, stream: H::Stream) {
+    fn refuse(self: &Rc<Self>, stream: B::Stream) {
         if self.refused.get() >= REFUSED_AT_ONCE_MAX {
             return self.shard.figures().native.turned_away();
         }
         self.refused.set(self.refused.get() + 1);
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             this.turn_away(&stream, &too_many(this.shard.limits().connections_max)).await;
             this.refused.set(this.refused.get() - 1);
         }));
     }
 
-    async fn open(&self, stream: &H::Stream) -> Result<(u32, HelloRequest, BytesMut)> {
+    async fn open(&self, stream: &B::Stream) -> Result<(u32, HelloRequest, BytesMut)> {
         let mut received = BytesMut::with_capacity(OPENING_BYTES);
         loop {
             match read_opening(&received)? {
@@ -152,20 +152,20 @@ impl<H: Host> Acceptor<H> {
         }
     }
 
-    fn pass_on(&self, stream: H::Stream, (correlation, hello, unread): (u32, HelloRequest, BytesMut)) {
+    fn pass_on(&self, stream: B::Stream, (correlation, hello, unread): (u32, HelloRequest, BytesMut)) {
         let shard = hello.shard_wanted.filter(|shard| shard.0 < self.shards).unwrap_or(ShardId(0));
         (self.send)(shard, Handoff { parts: stream.detach(), correlation, hello, unread });
     }
 
     /// Says why, as far as the peer listens.
-    async fn turn_away(&self, stream: &H::Stream, error: &Error) {
+    async fn turn_away(&self, stream: &B::Stream, error: &Error) {
         self.shard.figures().native.turned_away();
         let mut out = BytesMut::new();
         encode_error(FrameKind::Hello, 0, error, &mut out);
         let limit = Duration::from_millis(self.shard.limits().handshake_ms_max);
-        let _ = timeout(self.shard.host(), limit, stream.write(vec![out.freeze()])).await;
+        let _ = timeout(self.shard.backend(), limit, stream.write(vec![out.freeze()])).await;
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        linger(self.shard.host(), stream).await;
+        linger(self.shard.backend(), stream).await;
         let _ = stream.shutdown(std::net::Shutdown::Both);
     }
 }

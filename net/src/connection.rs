@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flumen_cores::Router;
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::local::Notify;
-use flumen_io::{Host, Mono, Stream};
+use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::{Code, Error, GroupId, Result};
 use flumen_wire::node::{FrameKind, encode_refusal};
 use std::cell::{Cell, RefCell};
@@ -28,10 +28,10 @@ const UNSIZED_REPLIES_MAX: usize = 4;
 pub(crate) const SOFTWARE: &str = "flumen";
 
 /// One connection.
-pub(crate) struct Connection<H: Host> {
-    pub(crate) shard: Rc<Shard<H>>,
-    pub(crate) router: Rc<Router<H>>,
-    pub(crate) stream: H::Stream,
+pub(crate) struct Connection<B: IoBackend> {
+    pub(crate) shard: Rc<Shard<B>>,
+    pub(crate) router: Rc<Router<B>>,
+    pub(crate) stream: B::Stream,
     /// Of the protocol, as both sides have agreed.
     pub(crate) version: u16,
     /// The client id from its hello.
@@ -39,7 +39,7 @@ pub(crate) struct Connection<H: Host> {
     /// The feature bits that both sides support.
     pub(crate) features: Cell<u64>,
     outgoing: RefCell<Outgoing>,
-    pub(crate) subscriptions: RefCell<Subscriptions<H>>,
+    pub(crate) subscriptions: RefCell<Subscriptions<B>>,
     /// What it was told of leaders, once it has asked.
     pub(crate) followed: RefCell<Option<Vec<Followed>>>,
     /// Queues of which somebody has records over this connection, whose number is no other's.
@@ -71,15 +71,15 @@ pub(crate) struct Connection<H: Host> {
     writing_since: Cell<Option<Mono>>,
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(crate) fn new(
-        shard: Rc<Shard<H>>,
-        router: Rc<Router<H>>,
-        stream: H::Stream,
+        shard: Rc<Shard<B>>,
+        router: Rc<Router<B>>,
+        stream: B::Stream,
         version: u16,
         client_id: String,
-    ) -> Rc<Connection<H>> {
-        let (now, line) = (shard.host().now(), shard.host().entropy());
+    ) -> Rc<Connection<B>> {
+        let (now, line) = (shard.backend().now(), shard.backend().entropy());
         Rc::new(Connection {
             shard,
             router,
@@ -155,7 +155,7 @@ impl<H: Host> Connection<H> {
                 false => outgoing.held_bytes() + self.fetching_bytes.get() + bytes <= queue_bytes_max,
             }
         };
-        let began = self.shard.host().now();
+        let began = self.shard.backend().now();
         while !self.is_closed() && !has_turn() {
             self.drained.notified().await;
         }
@@ -163,7 +163,7 @@ impl<H: Host> Connection<H> {
             return Err(Error::new(Code::Closed, "the client is gone"));
         }
         self.fetching_bytes.set(self.fetching_bytes.get() + bytes);
-        let waited_ms = self.shard.host().now().since(began).as_millis();
+        let waited_ms = self.shard.backend().now().since(began).as_millis();
         let result = Box::pin(read(u32::try_from(waited_ms).unwrap_or(u32::MAX))).await;
         self.fetching_bytes.set(self.fetching_bytes.get() - bytes);
         self.drained.notify_all();
@@ -191,7 +191,7 @@ impl<H: Host> Connection<H> {
     }
 
     async fn write(&self, slices: Vec<Bytes>) -> std::io::Result<Vec<Bytes>> {
-        self.writing_since.set(Some(self.shard.host().now()));
+        self.writing_since.set(Some(self.shard.backend().now()));
         let bytes = slices.iter().map(Bytes::len).sum();
         let (result, emptied) = self.stream.write(slices).await;
         self.writing_since.set(None);
@@ -204,7 +204,7 @@ impl<H: Host> Connection<H> {
 
     pub(crate) fn note_read(&self, bytes: usize) {
         self.shard.figures().native.received(bytes);
-        self.last_read.set(self.shard.host().now());
+        self.last_read.set(self.shard.backend().now());
     }
 
     /// Whether the peer has been silent, or has taken nothing, for longer than the limits allow.
@@ -242,7 +242,7 @@ impl<H: Host> Connection<H> {
         self.lingers.set(true);
         self.out(|out| out.pack(|pack| encode_refusal(FrameKind::Hello, u32::MAX, error, None, pack)));
         self.hang_up();
-        linger(self.shard.host(), &self.stream).await;
+        linger(self.shard.backend(), &self.stream).await;
         self.lingers.set(false);
     }
 
@@ -281,13 +281,13 @@ impl<H: Host> Connection<H> {
     }
 }
 
-impl<H: Host> AckSink for Connection<H> {
+impl<B: IoBackend> AckSink for Connection<B> {
     fn appended(&self, slot: u64, result: Result<Appended>) {
         match result {
             _ if self.is_closed() => {}
             Ok(appended) => {
                 let since = self.outgoing.borrow().since(slot);
-                self.shard.figures().native.appended(self.shard.host().now().since(since));
+                self.shard.figures().native.appended(self.shard.backend().now().since(since));
                 self.out(|out| out.appended(slot, appended));
             }
             Err(error) => self.refuse(slot, &error),
@@ -295,7 +295,7 @@ impl<H: Host> AckSink for Connection<H> {
     }
 }
 
-impl<H: Host> Watcher for Connection<H> {
+impl<B: IoBackend> Watcher for Connection<B> {
     fn moved(&self, key: u64) {
         if self.subscriptions.borrow_mut().wake(key as u32) {
             self.pushable.notify_one();

@@ -6,14 +6,14 @@ use crate::elsewhere::Place;
 use bytes::Bytes;
 use flumen_cores::{Describe, GroupImage, MetadataVersion, MissingRecords, only};
 use flumen_engine::groups::{Ask, FetchOffsets};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use flumen_wire::{CopyReply, CopyRequest};
 
 pub(crate) const PIECE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyReply> {
         self.shard.control_or_refuse()?;
         let wrong = || {

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use bytes::BytesMut;
 use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, only};
 use flumen_engine::{AckSink, Acks, Leadership};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ const PASSING_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// A shard of a node.
 pub(crate) type Place = (NodeId, ShardId);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Where a partition is led, if that is not this shard. Nowhere is where nobody leads it now.
     pub(crate) fn elsewhere(&self, group: GroupId) -> Option<Result<Place>> {
         if self.router.is_alone() {
@@ -86,7 +86,7 @@ impl<H: Host> Connection<H> {
         self.passing_bytes.set(self.passing_bytes.get() + bytes);
         let done = self.router.ask_at(node, shard, Append { batches: vec![(group, batch)], acks });
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| only(done.results));
             this.passing_bytes.set(this.passing_bytes.get() - bytes);
             this.drained.notify_all();

@@ -8,14 +8,14 @@ use flumen_engine::groups::{
 };
 use flumen_engine::positions;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_model::node::limits::CONSUMER_SESSION_MS;
 use flumen_model::node::topic::check_name;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::*;
 use std::rc::Rc;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(crate) async fn commit_positions(&self, request: CommitAsMemberRequest) -> Result<()> {
         let view = self.shard.view();
         let entry = |position: Position| {
@@ -114,7 +114,7 @@ impl<H: Host> Connection<H> {
         // A controller of an earlier release knows of nobody.
         let readers = self.router.ask_controller(note.clone()).await.unwrap_or(0) as u32;
         if note.is_there {
-            drop(self.shard.host().spawn(self.clone().stay_reader(note.clone())));
+            drop(self.shard.backend().spawn(self.clone().stay_reader(note.clone())));
         }
         let members = self.members(note.subscription).await?;
         Ok(ReadersReply { is_group: members.is_some(), members: members.unwrap_or_default(), readers })
@@ -123,7 +123,7 @@ impl<H: Host> Connection<H> {
     async fn stay_reader(self: Rc<Self>, mut note: NoteReader) {
         while note.is_there {
             if !self.is_closed() {
-                let _ = timeout(self.shard.host(), READER_TOLD_EVERY, self.ended.notified()).await;
+                let _ = timeout(self.shard.backend(), READER_TOLD_EVERY, self.ended.notified()).await;
             }
             note.is_there = !self.is_closed();
             let _ = self.router.ask_controller(note.clone()).await;

@@ -12,7 +12,7 @@ use flumen_cores::{
 };
 use flumen_engine::groups::DeleteGroups;
 use flumen_engine::metadata::{self, Topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
@@ -35,7 +35,7 @@ fn reply<R: Request>(correlation: u32, body: &R::Reply) -> Vec<Bytes> {
     vec![if out.len() < out.capacity() / 4 { Bytes::copy_from_slice(&out) } else { out.freeze() }]
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Handles any request but produce.
     pub(crate) fn handle_any(self: &Rc<Self>, header: FrameHeader, body: Bytes) -> Result<()> {
         let correlation = header.correlation();
@@ -63,7 +63,7 @@ impl<H: Host> Connection<H> {
                 let charge = self.memory_charge(&request, body.len());
                 self.running_bytes.set(self.running_bytes.get() + charge);
                 let this = self.clone();
-                drop(self.shard.host().spawn(async move {
+                drop(self.shard.backend().spawn(async move {
                     let answer = this.answer_later(slot, correlation, request).await;
                     this.running_bytes.set(this.running_bytes.get() - charge);
                     this.drained.notify_all();
@@ -380,8 +380,8 @@ impl<H: Host> Connection<H> {
             return Ok(fetch_reply(correlation, head, batches));
         }
         let partition = self.shard.partition(request.group)?;
-        let host = self.shard.host();
-        let until = host.now().plus(wait);
+        let backend = self.shard.backend();
+        let until = backend.now().plus(wait);
         let waker = Rc::new(Moved(Notify::new()));
         let watch = partition.watch(waker.clone(), 0);
         let result = loop {
@@ -392,10 +392,10 @@ impl<H: Host> Connection<H> {
                 Err(error) => break Err(error),
             };
             let bytes: usize = batches.iter().map(Bytes::len).sum();
-            let left = until.since(host.now());
+            let left = until.since(backend.now());
             let enough = bytes >= (request.bytes_min as usize).min(bytes_max);
             let news = select2(moved, self.ended.notified());
-            if enough || left.is_zero() || self.is_closed() || timeout(host, left, news).await.is_err() {
+            if enough || left.is_zero() || self.is_closed() || timeout(backend, left, news).await.is_err() {
                 break Ok(batches);
             }
         };

@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use std::time::Duration;
 
 /// So long a refused peer may take to read why.
@@ -14,7 +14,7 @@ const BUFFER_BYTES: usize = 16 * 1024;
 
 /// Reads and forgets until the peer ends. Without this the kernel would reset the connection for the unread bytes,
 /// and the peer would lose the reason.
-pub(crate) async fn linger<H: Host>(host: &H, stream: &H::Stream) {
+pub(crate) async fn linger<B: IoBackend>(backend: &B, stream: &B::Stream) {
     let forget = async {
         let mut buf = BytesMut::with_capacity(BUFFER_BYTES);
         let mut forgotten = 0;
@@ -29,5 +29,5 @@ pub(crate) async fn linger<H: Host>(host: &H, stream: &H::Stream) {
             }
         }
     };
-    let _ = timeout(host, LINGER, forget).await;
+    let _ = timeout(backend, LINGER, forget).await;
 }

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::elsewhere::Place;
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watch};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
 use flumen_model::batch::Batches;
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
@@ -31,12 +31,12 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// A leader that cannot answer is asked again after this long, or when there is another one.
 const LEADER_AGAIN: Duration = Duration::from_millis(100);
 
-struct Subscription<H: Host> {
+struct Subscription<B: IoBackend> {
     /// Tells it from one that had the handle before.
     serial: u64,
     group: GroupId,
     /// This shard's replica, if it has one.
-    own: Option<(Rc<Partition<H>>, Watch)>,
+    own: Option<(Rc<Partition<B>>, Watch)>,
     next: Offset,
     /// Bytes that may still be pushed. One batch may overdraw it.
     credit: i64,
@@ -46,20 +46,20 @@ struct Subscription<H: Host> {
 }
 
 /// The subscriptions of one connection, by the client's handles.
-pub(crate) struct Subscriptions<H: Host> {
-    by_handle: BTreeMap<u32, Subscription<H>>,
+pub(crate) struct Subscriptions<B: IoBackend> {
+    by_handle: BTreeMap<u32, Subscription<B>>,
     ready: VecDeque<u32>,
     /// Subscriptions that there ever were.
     count: u64,
 }
 
-impl<H: Host> Default for Subscriptions<H> {
+impl<B: IoBackend> Default for Subscriptions<B> {
     fn default() -> Self {
         Subscriptions { by_handle: BTreeMap::new(), ready: VecDeque::new(), count: 0 }
     }
 }
 
-impl<H: Host> Subscriptions<H> {
+impl<B: IoBackend> Subscriptions<B> {
     /// Queues a subscription for the pusher; true when the pusher must be woken.
     pub(crate) fn wake(&mut self, handle: u32) -> bool {
         match self.by_handle.get_mut(&handle) {
@@ -77,22 +77,22 @@ impl<H: Host> Subscriptions<H> {
     }
 
     /// The subscription that a turn is of; none when it has ended meanwhile.
-    fn of(&mut self, turn: &Turn<H>) -> Option<&mut Subscription<H>> {
+    fn of(&mut self, turn: &Turn<B>) -> Option<&mut Subscription<B>> {
         self.by_handle.get_mut(&turn.handle).filter(|one| one.serial == turn.serial)
     }
 }
 
 /// What the next push needs.
-struct Turn<H: Host> {
+struct Turn<B: IoBackend> {
     handle: u32,
     serial: u64,
     group: GroupId,
-    own: Option<Rc<Partition<H>>>,
+    own: Option<Rc<Partition<B>>>,
     from: Offset,
     bytes_max: usize,
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Begins a subscription.
     pub(crate) fn subscribe(self: &Rc<Self>, request: &SubscribeRequest) -> Result<SubscribeReply> {
         let limits = self.shard.limits();
@@ -135,7 +135,7 @@ impl<H: Host> Connection<H> {
         });
         subscriptions.count += 1;
         if subscriptions.count == 1 {
-            drop(self.shard.host().spawn(self.clone().run_pusher()));
+            drop(self.shard.backend().spawn(self.clone().run_pusher()));
         }
         let one = Subscription {
             serial: subscriptions.count,
@@ -200,7 +200,7 @@ impl<H: Host> Connection<H> {
         self.shard.limits().reply_bytes_per_connection_max
     }
 
-    fn next_turn(&self) -> Option<Turn<H>> {
+    fn next_turn(&self) -> Option<Turn<B>> {
         let subscriptions = &mut *self.subscriptions.borrow_mut();
         loop {
             let handle = subscriptions.ready.pop_front()?;
@@ -219,7 +219,7 @@ impl<H: Host> Connection<H> {
         }
     }
 
-    fn take_turn(self: &Rc<Self>, turn: Turn<H>, slices: &mut Vec<Bytes>) {
+    fn take_turn(self: &Rc<Self>, turn: Turn<B>, slices: &mut Vec<Bytes>) {
         slices.clear();
         match self.records_elsewhere(turn.group) {
             None => {}
@@ -248,12 +248,12 @@ impl<H: Host> Connection<H> {
 
     /// Pushes what the leader elsewhere has, or soon gets, in a task of its own. While nobody is known to lead, another turn
     /// looks again after a moment.
-    fn push_from_leader(self: &Rc<Self>, turn: Turn<H>, leader: Result<Place>) {
+    fn push_from_leader(self: &Rc<Self>, turn: Turn<B>, leader: Result<Place>) {
         if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
             one.reading = true;
         }
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             let fetched = match leader {
                 Ok(place) => {
                     // All that a slow client has asked for may come at once.
@@ -282,7 +282,7 @@ impl<H: Host> Connection<H> {
                 Some(error) if !is_passing(&error) => return this.end(&turn, &error),
                 Some(_) => {
                     let news = select2(this.router.leaders().changed(), this.ended.notified());
-                    let _ = timeout(this.shard.host(), LEADER_AGAIN, news).await;
+                    let _ = timeout(this.shard.backend(), LEADER_AGAIN, news).await;
                 }
                 None => {}
             }
@@ -294,7 +294,7 @@ impl<H: Host> Connection<H> {
     }
 
     /// Pushes what is on disk, in a task of its own, as it comes from the device and while the client takes it.
-    fn push_from_disk(self: &Rc<Self>, turn: Turn<H>, partition: Rc<Partition<H>>) {
+    fn push_from_disk(self: &Rc<Self>, turn: Turn<B>, partition: Rc<Partition<B>>) {
         if let Some(one) = self.subscriptions.borrow_mut().of(&turn) {
             one.reading = true;
         }
@@ -303,7 +303,7 @@ impl<H: Host> Connection<H> {
         let ahead = 2 * self.shard.limits().read_bytes_in_flight_max;
         self.pushing_bytes.set(self.pushing_bytes.get() + ahead);
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             let (end, mut has_come) = (partition.high_watermark(), false);
             let mut sink = async |runs: &mut Vec<Bytes>| {
                 has_come |= !runs.is_empty();
@@ -337,7 +337,7 @@ impl<H: Host> Connection<H> {
     /// read: then nothing of it may leave any more; and when not all were sent, for the next turn to go on.
     fn push(
         self: &Rc<Self>,
-        turn: &Turn<H>,
+        turn: &Turn<B>,
         (high_watermark, log_start): (Offset, Offset),
         slices: &mut Vec<Bytes>,
     ) -> bool {
@@ -368,7 +368,7 @@ impl<H: Host> Connection<H> {
     }
 
     /// Tells the client that no record is left between its position and `offset`. Older clients see the gap in the next push.
-    fn skip(self: &Rc<Self>, turn: &Turn<H>, offset: Offset) {
+    fn skip(self: &Rc<Self>, turn: &Turn<B>, offset: Offset) {
         if self.features.get() & FEATURE_SKIP == 0 || offset <= turn.from {
             return;
         }
@@ -386,7 +386,7 @@ impl<H: Host> Connection<H> {
         }
     }
 
-    fn end(self: &Rc<Self>, turn: &Turn<H>, error: &Error) {
+    fn end(self: &Rc<Self>, turn: &Turn<B>, error: &Error) {
         if self.subscriptions.borrow_mut().of(turn).is_some() {
             self.unsubscribe(turn.handle);
             let leader = self.hint(error, Some(turn.group));

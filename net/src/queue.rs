@@ -5,7 +5,7 @@ use crate::elsewhere::Place;
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{CountQueues, LeaveQueue, QueueStanding, SettleLent, TakenRecords};
 use flumen_engine::shares::{Holder, Member, Verdict as Meant};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, Result};
 use flumen_wire::{
@@ -23,7 +23,7 @@ const TURN: Duration = Duration::from_millis(500);
 /// Partitions that one request may name.
 const QUEUES_MAX: usize = 10_000;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Lends records to a worker, which loses them with this connection.
     pub(crate) async fn take(self: &Rc<Self>, correlation: u32, request: TakeRequest) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
@@ -85,7 +85,7 @@ impl<H: Host> Connection<H> {
             return;
         }
         let this = self.clone();
-        drop(self.shard.host().spawn(async move {
+        drop(self.shard.backend().spawn(async move {
             for group in lent_from {
                 // If it does not get through, their time is over soon.
                 let _ = this.ask_leader(group, LeaveQueue { group, line: this.line }).await;

@@ -6,7 +6,7 @@ use bytes::{Buf, BytesMut};
 use flumen_cores::needs_validation;
 use flumen_engine::{Ack, AckSink, Acks};
 use flumen_io::local::{Either, select2};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, GroupId, Result};
 use flumen_wire::node::FrameKind;
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, PRODUCE_HEAD_BYTES, ProduceHead, frame};
@@ -22,7 +22,7 @@ const GROWTH: usize = 4;
 /// The reader yields after this long: one read may bring thousands of requests that each walk all partitions.
 const TIME_SLICE: Duration = Duration::from_micros(250);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Reads until the peer ends, lies or is closed.
     pub(crate) async fn run_reader(self: Rc<Self>, mut received: BytesMut) {
         if let Err(error) = self.read_all(&mut received).await {
@@ -63,8 +63,8 @@ impl<H: Host> Connection<H> {
         sink: &Rc<dyn AckSink>,
         whole: &mut usize,
     ) -> Result<usize> {
-        let host = self.shard.host();
-        let mut slice_began = host.now();
+        let backend = self.shard.backend();
+        let mut slice_began = backend.now();
         while !self.is_closed() {
             let (header, frame_bytes) = match frame::next_request(received)? {
                 Next::NeedMore(missing) => return Ok(missing),
@@ -79,10 +79,10 @@ impl<H: Host> Connection<H> {
             }
             self.wait_room(frame_bytes).await;
             self.handle_any(header, body.freeze())?;
-            if host.now().since(slice_began) > TIME_SLICE {
+            if backend.now().since(slice_began) > TIME_SLICE {
                 self.shard.flush();
-                host.yield_now().await;
-                slice_began = host.now();
+                backend.yield_now().await;
+                slice_began = backend.now();
             }
         }
         Ok(0)

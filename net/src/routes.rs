@@ -3,7 +3,7 @@
 
 use crate::connection::Connection;
 use flumen_engine::metadata::{MetadataView, Topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::select2;
 use flumen_model::{Error, GroupId, Kind, ShardId, TopicId};
 use flumen_wire::{
@@ -31,7 +31,7 @@ impl Followed {
     }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Whether the client takes records to their leaders itself.
     pub(crate) fn follows(&self) -> bool {
         self.version >= VERSION_FOLLOWING
@@ -50,7 +50,7 @@ impl<H: Host> Connection<H> {
         };
         let before = self.followed.replace(Some(topics.iter().map(Followed::of).collect()));
         if before.is_none() && !self.router.is_alone() {
-            drop(self.shard.host().spawn(self.clone().tell_leaders()));
+            drop(self.shard.backend().spawn(self.clone().tell_leaders()));
         }
         RoutesReply { node: self.shard.node(), nodes: nodes(&view), topics }
     }
@@ -98,7 +98,7 @@ impl<H: Host> Connection<H> {
                 continue;
             }
             self.out(|out| out.pack(|pack| encode_led(&news, pack)));
-            self.shard.host().sleep(GATHER).await;
+            self.shard.backend().sleep(GATHER).await;
         }
     }
 

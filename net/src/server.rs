@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_model::Code;
 use flumen_wire::{HelloReply, HelloRequest, encode_reply};
 use std::cell::{Cell, RefCell};
@@ -30,24 +30,24 @@ pub struct ServerStatus {
 }
 
 /// Serves one shard's connections.
-pub struct Server<H: Host> {
-    shard: Rc<Shard<H>>,
-    router: Rc<Router<H>>,
+pub struct Server<B: IoBackend> {
+    shard: Rc<Shard<B>>,
+    router: Rc<Router<B>>,
     status: ServerStatus,
-    connections: RefCell<Vec<Weak<Connection<H>>>>,
+    connections: RefCell<Vec<Weak<Connection<B>>>>,
     /// Open connections of the whole node: the only number that cores share here.
     open: Arc<AtomicUsize>,
     closing: Cell<bool>,
 }
 
-impl<H: Host> Server<H> {
+impl<B: IoBackend> Server<B> {
     /// A server without connections. `open` counts those of the whole node.
     pub fn new(
-        shard: Rc<Shard<H>>,
-        router: Rc<Router<H>>,
+        shard: Rc<Shard<B>>,
+        router: Rc<Router<B>>,
         status: ServerStatus,
         open: Arc<AtomicUsize>,
-    ) -> Rc<Server<H>> {
+    ) -> Rc<Server<B>> {
         Rc::new(Server {
             shard,
             router,
@@ -59,14 +59,14 @@ impl<H: Host> Server<H> {
     }
 
     /// The shard.
-    pub fn shard(&self) -> &Rc<Shard<H>> {
+    pub fn shard(&self) -> &Rc<Shard<B>> {
         &self.shard
     }
 
     /// Takes over connections until the queue closes.
-    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Handoff<H::Parts>>) {
+    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Handoff<B::Parts>>) {
         while let Some(handoff) = incoming.pop().await {
-            match self.shard.host().adopt(handoff.parts) {
+            match self.shard.backend().adopt(handoff.parts) {
                 Ok(stream) => self.serve(stream, handoff.correlation, &handoff.hello, handoff.unread),
                 Err(error) => {
                     self.open.fetch_sub(1, Ordering::Relaxed);
@@ -76,7 +76,7 @@ impl<H: Host> Server<H> {
         }
     }
 
-    fn serve(self: &Rc<Self>, stream: H::Stream, correlation: u32, hello: &HelloRequest, unread: BytesMut) {
+    fn serve(self: &Rc<Self>, stream: B::Stream, correlation: u32, hello: &HelloRequest, unread: BytesMut) {
         let (version, _) = hello.negotiate().expect("the acceptor has negotiated before");
         let features = hello.features & flumen_wire::node::FEATURES;
         let connection = Connection::new(
@@ -105,10 +105,10 @@ impl<H: Host> Server<H> {
         encode_reply::<HelloRequest>(correlation, &reply, &mut hello);
         connection.out(|out| out.slice(hello.freeze()));
         self.connections.borrow_mut().push(Rc::downgrade(&connection));
-        let host = self.shard.host();
-        drop(host.spawn(connection.clone().run_reader(unread)));
+        let backend = self.shard.backend();
+        drop(backend.spawn(connection.clone().run_reader(unread)));
         let open = self.open.clone();
-        drop(host.spawn(async move {
+        drop(backend.spawn(async move {
             connection.run_writer().await;
             open.fetch_sub(1, Ordering::Relaxed);
         }));
@@ -117,8 +117,8 @@ impl<H: Host> Server<H> {
     /// Ends connections that are silent or stuck for too long, and takes memory from idle ones, until the server closes.
     pub async fn run_sweeper(self: Rc<Self>) {
         while !self.closing.get() {
-            self.shard.host().sleep(SWEEP_EVERY).await;
-            let now = self.shard.host().now();
+            self.shard.backend().sleep(SWEEP_EVERY).await;
+            let now = self.shard.backend().now();
             self.connections.borrow_mut().retain(|connection| match connection.upgrade() {
                 Some(connection) if connection.is_stale(now) => {
                     tracing::info!(peer = %connection.stream.peer_addr(), "a silent connection is closed");
@@ -148,7 +148,7 @@ impl<H: Host> Server<H> {
 }
 
 /// A shard's state as a JSON object.
-pub(crate) fn status_json<H: Host>(shard: &Shard<H>) -> String {
+pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
     let log = shard.log();
     let journal = log.journal();
     let stats = log.stats();
@@ -156,8 +156,8 @@ pub(crate) fn status_json<H: Host>(shard: &Shard<H>) -> String {
     let native = shard.figures().native.counts();
     let mut status = serde_json::json!({
         "shard": shard.id().0,
-        "core": shard.host().core().0,
-        "core_enters": shard.host().enters(),
+        "core": shard.backend().core().0,
+        "core_enters": shard.backend().enters(),
         "appends": native.appends.buckets.iter().sum::<u64>(),
         "partitions": shard.partitions().len(),
         "journal": {

@@ -3,7 +3,7 @@
 
 use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, NodeId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const TOPICS_NAMED_MAX: usize = 100;
 
 /// Adds the keys of this file to a shard's status.
-pub(crate) fn add_to<H: Host>(status: &mut Value, shard: &Shard<H>) {
+pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     let view = shard.view();
     status["node_id"] = shard.node().0.into();
     status["partitions_damaged"] =
@@ -44,7 +44,7 @@ fn topics(view: &MetadataView, matches: impl Fn(&Topic) -> bool) -> Value {
     json!({ "count": names.len(), "topics": names[..names.len().min(TOPICS_NAMED_MAX)] })
 }
 
-fn in_cluster<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
+fn in_cluster<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
     let standing = shard.standing();
     let behind = standing.behind.iter().map(|(node, behind)| {
         json!({
@@ -71,7 +71,7 @@ fn in_cluster<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
 }
 
 /// What shard 0 knows of all nodes.
-fn whole<H: Host>(shard: &Shard<H>, view: &MetadataView) -> Value {
+fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
     let standing = view.standing(|node| view.node(node).is_some_and(|node| !node.away));
     let by_node = |counts: &BTreeMap<NodeId, usize>| {
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))

@@ -1,12 +1,12 @@
 //! A message to another core and back, on a host of the seam: what every hop between cores costs at least. It must
 //! never carry anything but the message.
 
-use super::host::{HostEntry, Place};
+use super::backend::{BackendEntry, Place};
 use super::stage::{Stage, warm_up};
 use crate::fault::failed;
 use crate::measure::{Histogram, Part, Sample};
 use flumen_io::local::join2;
-use flumen_io::{Host, Machine, Receiver, Sender};
+use flumen_io::{IoBackend, Machine, Receiver, Sender};
 use flumen_model::error::Result;
 use std::future::Future;
 use std::io;
@@ -17,12 +17,12 @@ use std::time::Duration;
 /// Messages that a channel holds: there is one at a time.
 const CAPACITY: usize = 4;
 
-type Main<H> = Box<dyn FnOnce(H) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Round trips between two cores of a host.
 pub struct CrossCore {
     stage: Arc<Stage>,
-    host: HostEntry,
+    backend: BackendEntry,
     spins: bool,
     name: String,
     about: String,
@@ -31,14 +31,17 @@ pub struct CrossCore {
 impl CrossCore {
     /// Both cores spin while they wait, as a node's on CPUs of their own do; or each sleeps at once. The name ends in
     /// `suffix`.
-    pub fn new(stage: &Arc<Stage>, host: &HostEntry, spins: bool, suffix: &str) -> CrossCore {
+    pub fn new(stage: &Arc<Stage>, backend: &BackendEntry, spins: bool, suffix: &str) -> CrossCore {
         let (name, how) = if spins { ("cross_core", "spin") } else { ("cross_core_parked", "sleep") };
         CrossCore {
             stage: stage.clone(),
-            host: host.clone(),
+            backend: backend.clone(),
             spins,
             name: format!("{name}{suffix}"),
-            about: format!("{} host: a message to another core and back; cores that wait {how}", host.name()),
+            about: format!(
+                "{} host: a message to another core and back; cores that wait {how}",
+                backend.name()
+            ),
         }
     }
 }
@@ -60,8 +63,9 @@ impl Part for CrossCore {
             dir: self.stage.path().to_owned(),
         };
         self.stage.counted(&[], || {
-            let latencies = (self.host.relay)(&place, length)
-                .map_err(|e| failed(format!("two cores of the {} host cannot talk", self.host.name()), e))?;
+            let latencies = (self.backend.relay)(&place, length).map_err(|e| {
+                failed(format!("two cores of the {} host cannot talk", self.backend.name()), e)
+            })?;
             Ok(Sample { records: latencies.count(), elapsed: length, latencies, ..Sample::default() })
         })
     }
@@ -72,15 +76,15 @@ pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<
     let (there, arriving) = machine.channel::<()>(CAPACITY);
     let (back, returning) = machine.channel::<()>(CAPACITY);
     let (say, heard) = mpsc::channel();
-    let asks: Main<M::Host> = Box::new(move |host| {
+    let asks: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
-            let (there, returning) = join2(host.sender(there), host.receiver(returning)).await;
+            let (there, returning) = join2(backend.sender(there), backend.receiver(returning)).await;
             let mut latencies = Histogram::new();
-            let start = host.now().plus(warm_up(length));
+            let start = backend.now().plus(warm_up(length));
             let end = start.plus(length);
-            let mut sent = host.now();
+            let mut sent = backend.now();
             while sent < end && there.send(()).await.is_ok() && returning.recv().await.is_some() {
-                let now = host.now();
+                let now = backend.now();
                 if sent >= start {
                     latencies.record(now.since(sent));
                 }
@@ -90,9 +94,9 @@ pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<
             let _ = say.send(latencies);
         })
     });
-    let answers: Main<M::Host> = Box::new(move |host| {
+    let answers: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
-            let (back, arriving) = join2(host.sender(back), host.receiver(arriving)).await;
+            let (back, arriving) = join2(backend.sender(back), backend.receiver(arriving)).await;
             while arriving.recv().await.is_some() && back.send(()).await.is_ok() {}
         })
     });

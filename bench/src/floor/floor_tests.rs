@@ -1,14 +1,14 @@
 //! Every floor runs on the real machine and brings what its kind must: latencies for requests, bytes for streams.
 
+use super::backend::HostFloor;
 use super::blocking::Blocking;
 use super::disk::Disk;
-use super::host::HostFloor;
 use super::loopback::Loopback;
 use super::replicated::Replicated;
 use super::runs::{Runs, Way};
 use super::*;
 use crate::measure::Part;
-use flumen_io::glommio_host::{DsyncMethod, GlommioConfig, GlommioMachine};
+use flumen_io::glommio_backend::{DsyncMethod, GlommioConfig, GlommioMachine};
 use flumen_model::error::Code;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,8 @@ fn stage() -> (tempfile::TempDir, Arc<Stage>) {
     (dir, Arc::new(stage))
 }
 
-fn glommio() -> HostEntry {
-    HostEntry::new("glommio", |place| {
+fn glommio() -> BackendEntry {
+    BackendEntry::new("glommio", |place| {
         let (cpus, probe_dir) = (place.cpus.clone(), place.dir.clone());
         let config = GlommioConfig { cpus, spin: Duration::ZERO, dsync: DsyncMethod::ODsync, probe_dir };
         Ok(GlommioMachine::new(config))
@@ -87,7 +87,7 @@ fn host_floors_bring_latencies_again_and_again() {
 #[test]
 fn a_host_that_cannot_start_says_why() {
     let (_dir, stage) = stage();
-    let broken = HostEntry::new("broken", |_| -> std::io::Result<GlommioMachine> {
+    let broken = BackendEntry::new("broken", |_| -> std::io::Result<GlommioMachine> {
         Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "no rings here"))
     });
     let error = HostFloor::one_in_flight(&stage, &broken).run(SHORT).unwrap_err();

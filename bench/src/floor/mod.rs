@@ -2,19 +2,19 @@
 //! blocking calls and with the node's host but none of its engine. It must never use anything of log or net.
 
 pub mod aligned;
+pub mod backend;
+pub mod backend_server;
 pub mod blocking;
 pub mod client;
 pub mod cross;
 pub mod disk;
-pub mod host;
-pub mod host_server;
 pub mod loopback;
 pub mod replicated;
 pub mod runs;
 pub mod scratch;
 pub mod stage;
 
-pub use host::{HostEntry, Place};
+pub use backend::{BackendEntry, Place};
 pub use stage::{FileSizes, Pins, Stage};
 
 /// Payload of a request, as in every figure of the house.

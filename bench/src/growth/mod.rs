@@ -26,7 +26,7 @@ pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
     sys::descriptors_max().map_err(|error| failed("cannot allow a thousand connections", error))?;
     let (dir, cpu) = (ground.stage.path().join("growth"), ground.stage.pins.server);
-    let site = Site { nodes, start: Start::usual(dir, cpu, ground.host.name()) };
+    let site = Site { nodes, start: Start::usual(dir, cpu, ground.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);
     let (mut found, mut done) = (Vec::new(), 0..);
     for round in 0..usize::from(common.rounds) {

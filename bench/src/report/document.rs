@@ -156,7 +156,7 @@ impl Document {
     }
 
     /// The hosts that some claim was measured on beside the one that it judges.
-    pub fn hosts_beside(&self) -> BTreeSet<&str> {
+    pub fn other_backends(&self) -> BTreeSet<&str> {
         self.claims.iter().flat_map(|claim| claim.beside.keys().map(String::as_str)).collect()
     }
 

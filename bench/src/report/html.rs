@@ -60,9 +60,9 @@ fn head(page: &mut String, document: &Document, title: &str) {
 /// The result at a glance.
 fn tiles(page: &mut String, document: &Document) {
     let (result, ratio) = (&document.result, &document.ratio);
-    let against = |floor: f64, host: f64| match (floor > 0.0, host > 0.0) {
+    let against = |floor: f64, backend: f64| match (floor > 0.0, backend > 0.0) {
         (false, false) => String::new(),
-        _ => format!("{} × floor · {} × host floor", units::multiple(floor), units::multiple(host)),
+        _ => format!("{} × floor · {} × host floor", units::multiple(floor), units::multiple(backend)),
     };
     let tiles = [
         ("p50", units::latency(result.p50_us), against(ratio.floor_p50, ratio.host_floor_p50)),
@@ -104,9 +104,9 @@ fn claims(page: &mut String, document: &Document) {
     );
     let _ = write!(page, "<th>median</th><th>spread</th><th class=\"wide\">rounds against the limit</th>");
     let _ = write!(page, "<th>verdict</th>");
-    let hosts = document.hosts_beside();
-    for host in &hosts {
-        let _ = write!(page, "<th>on {}</th>", escape(host));
+    let backends = document.other_backends();
+    for backend in &backends {
+        let _ = write!(page, "<th>on {}</th>", escape(backend));
     }
     let _ = write!(page, "</tr></thead><tbody>");
     for claim in &document.claims {
@@ -122,8 +122,8 @@ fn claims(page: &mut String, document: &Document) {
         let _ = write!(page, "<td class=\"n dim\">{} – {}</td>", units::value(min), units::value(max));
         let _ = write!(page, "<td>{}</td><td><span class=\"pill {class}\">", range(claim));
         let _ = write!(page, "{}</span></td>", claim.verdict.text());
-        for host in &hosts {
-            let _ = write!(page, "<td class=\"n\">{}</td>", units::beside(claim, host));
+        for backend in &backends {
+            let _ = write!(page, "<td class=\"n\">{}</td>", units::other_backend_value(claim, backend));
         }
         let _ = write!(page, "</tr>");
     }

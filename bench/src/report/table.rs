@@ -62,9 +62,9 @@ fn figures(document: &Document) -> Vec<Vec<String>> {
 }
 
 fn claims(document: &Document) -> Vec<Vec<String>> {
-    let hosts = document.hosts_beside();
+    let backends = document.other_backends();
     let mut head = ["claim", "limit", "median", "spread", "verdict"].map(str::to_owned).to_vec();
-    head.extend(hosts.iter().map(|host| format!("on {host}")));
+    head.extend(backends.iter().map(|backend| format!("on {backend}")));
     let mut rows = vec![head];
     for claim in &document.claims {
         let spread = claim.measured;
@@ -75,7 +75,7 @@ fn claims(document: &Document) -> Vec<Vec<String>> {
             format!("{} – {}", units::value(spread.min), units::value(spread.max)),
             claim.verdict.text().to_owned(),
         ];
-        row.extend(hosts.iter().map(|host| units::beside(claim, host)));
+        row.extend(backends.iter().map(|backend| units::other_backend_value(claim, backend)));
         rows.push(row);
     }
     rows

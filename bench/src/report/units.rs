@@ -54,8 +54,8 @@ pub(crate) fn value(n: f64) -> String {
 }
 
 /// A claim's value on a host beside; a dash for none.
-pub(crate) fn beside(claim: &Claim, host: &str) -> String {
-    claim.beside.get(host).map_or_else(|| "–".to_owned(), |median| value(*median))
+pub(crate) fn other_backend_value(claim: &Claim, backend: &str) -> String {
+    claim.beside.get(backend).map_or_else(|| "–".to_owned(), |median| value(*median))
 }
 
 /// A claim's limit as a sign and a value: `≤ 1.20`.

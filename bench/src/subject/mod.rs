@@ -107,7 +107,7 @@ pub struct Start {
     /// The CPU of a started node.
     pub cpu: usize,
     /// The host that a started node runs on.
-    pub host: &'static str,
+    pub backend: &'static str,
     /// Whether a started node's idle core spins as it does by default; else it sleeps at once.
     pub spins: bool,
     /// Whether a started node keeps its newest records in memory as it does by default; else hardly any.
@@ -116,8 +116,8 @@ pub struct Start {
 
 impl Start {
     /// A node to start, with its defaults.
-    pub(crate) fn usual(dir: PathBuf, cpu: usize, host: &'static str) -> Start {
-        Start { server: None, dir, cpu, host, spins: true, caches: true }
+    pub(crate) fn usual(dir: PathBuf, cpu: usize, backend: &'static str) -> Start {
+        Start { server: None, dir, cpu, backend, spins: true, caches: true }
     }
 }
 

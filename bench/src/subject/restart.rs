@@ -24,7 +24,7 @@ pub struct Stored {
 pub struct Restart {
     stage: Arc<Stage>,
     nodes: Arc<dyn Nodes>,
-    host: &'static str,
+    backend: &'static str,
     name: &'static str,
     about: String,
     stored: Stored,
@@ -36,7 +36,7 @@ impl Restart {
     pub fn new(
         stage: &Arc<Stage>,
         nodes: &Arc<dyn Nodes>,
-        host: &'static str,
+        backend: &'static str,
         name: &'static str,
         stored: Stored,
     ) -> Restart {
@@ -45,12 +45,12 @@ impl Restart {
             stored.stored_bytes / 1_000_000,
             stored.load.partitions
         );
-        Restart { stage: stage.clone(), nodes: nodes.clone(), host, name, about, stored, prepared: false }
+        Restart { stage: stage.clone(), nodes: nodes.clone(), backend, name, about, stored, prepared: false }
     }
 
     fn open(&self) -> Result<Arc<dyn Node>> {
         let dir = self.stage.path().join(self.name);
-        let start = Start::usual(dir, self.stage.pins.server, self.host);
+        let start = Start::usual(dir, self.stage.pins.server, self.backend);
         self.nodes.open(&start).map(Arc::from)
     }
 

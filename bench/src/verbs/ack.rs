@@ -1,7 +1,7 @@
 //! `bench ack`: one durable record in flight, held against the floors of the same rounds.
 
 use super::floor::floors;
-use super::node::{SINGLE, hosts, open_as};
+use super::node::{SINGLE, backends, open_as};
 use crate::args::Common;
 use crate::limit::Limit;
 use crate::measure::figures::Figure;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     let mut parts = floors(ground);
     let mut durability = String::new();
-    for host in hosts(ground) {
-        let scene = open_as("node", host, ground, common, nodes)?;
+    for backend in backends(ground) {
+        let scene = open_as("node", backend, ground, common, nodes)?;
         durability = scene.node.durability();
         parts.push(scene.produce("ack", SINGLE, Press::Window));
     }

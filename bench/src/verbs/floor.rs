@@ -1,9 +1,9 @@
 //! `bench floor`: the raw machine, the blocking floor, the host's floor with one and with many in flight. Floors
 //! are what others are measured by, and claim nothing but whether writing records once would pay on this disk.
 
+use crate::floor::backend::HostFloor;
 use crate::floor::blocking::Blocking;
 use crate::floor::disk::Disk;
-use crate::floor::host::HostFloor;
 use crate::floor::loopback::Loopback;
 use crate::floor::runs::{Runs, Way};
 use crate::limit::{Base, Limit};
@@ -13,25 +13,25 @@ use crate::plan::{Ground, Plan};
 
 /// The parts that every other verb measures beside its own: the two floors.
 pub fn floors(ground: &Ground) -> Vec<Box<dyn Part>> {
-    let Ground { stage, host, beside, .. } = ground;
+    let Ground { stage, backend, other_backends: beside, .. } = ground;
     let mut parts: Vec<Box<dyn Part>> =
-        vec![Box::new(Blocking::floor(stage)), Box::new(HostFloor::one_in_flight(stage, host))];
-    for host in beside {
-        parts.push(Box::new(HostFloor::one_in_flight(stage, host).ending_in(&ground.suffix(host))));
+        vec![Box::new(Blocking::floor(stage)), Box::new(HostFloor::one_in_flight(stage, backend))];
+    for backend in beside {
+        parts.push(Box::new(HostFloor::one_in_flight(stage, backend).ending_in(&ground.suffix(backend))));
     }
     parts
 }
 
 /// The plan of `bench floor`.
 pub fn plan(ground: &Ground) -> Plan {
-    let Ground { stage, host, .. } = ground;
+    let Ground { stage, backend, .. } = ground;
     let mut parts: Vec<Box<dyn Part>> = vec![
         Box::new(Disk::small_writes(stage)),
         Box::new(Blocking::round_trip(stage)),
-        Box::new(HostFloor::round_trip(stage, host)),
+        Box::new(HostFloor::round_trip(stage, backend)),
     ];
     parts.extend(floors(ground));
-    parts.push(Box::new(HostFloor::pipelined(stage, host)));
+    parts.push(Box::new(HostFloor::pipelined(stage, backend)));
     parts.push(Box::new(Disk::writes(stage)));
     parts.push(Box::new(Disk::deep_writes(stage)));
     parts.push(Box::new(Disk::reads(stage)));

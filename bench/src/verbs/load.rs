@@ -2,7 +2,7 @@
 //! the same rounds; and many partitions against one.
 
 use super::floor::floors;
-use super::node::{OPEN, RECORD_BYTES, SINGLE, hosts, open_as, pipelined_floor};
+use super::node::{OPEN, RECORD_BYTES, SINGLE, backends, open_as, pipelined_floor};
 use crate::args::Common;
 use crate::floor::disk::Disk;
 use crate::floor::loopback::Loopback;
@@ -50,14 +50,14 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
     parts.push(Box::new(Disk::writes(&ground.stage)));
     parts.push(Box::new(Loopback::bandwidth(&ground.stage)));
     let mut durability = String::new();
-    for host in hosts(ground) {
-        let scene = open_as("node", host, ground, common, nodes)?;
+    for backend in backends(ground) {
+        let scene = open_as("node", backend, ground, common, nodes)?;
         durability = scene.node.durability();
         parts.push(scene.produce("singles", SINGLES, Press::Window));
         parts.push(scene.produce("batches", BATCHES, Press::Window));
         parts.push(scene.produce("large", LARGE, Press::Window));
         // A thousand partitions are checkpointed once a turn, which the fast loads would pay for.
-        let many = open_as("many", host, ground, common, nodes)?;
+        let many = open_as("many", backend, ground, common, nodes)?;
         parts.push(many.produce("partitions_1", OPEN, Press::Rate(PARTITIONS_RATE)));
         parts.push(many.produce("partitions_1000", MANY, Press::Rate(PARTITIONS_RATE)));
     }

@@ -1,8 +1,8 @@
 //! What the verbs that load a node have in common: how the node is opened and the loads by name.
 
 use crate::args::Common;
-use crate::floor::HostEntry;
-use crate::floor::host::HostFloor;
+use crate::floor::BackendEntry;
+use crate::floor::backend::HostFloor;
 use crate::measure::Part;
 use crate::plan::Ground;
 use crate::subject::parts::Scene;
@@ -37,42 +37,42 @@ pub const TURN: Load =
 
 /// Reaches the node that was named, or starts one on the stage and turns its journal once.
 pub fn open(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Scene> {
-    open_as("node", &ground.host, ground, common, nodes)
+    open_as("node", &ground.backend, ground, common, nodes)
 }
 
 /// The same under another name, and on a host: a node beside, for parts that would weigh on the others, or that are
 /// to be compared.
 pub fn open_as(
     name: &str,
-    host: &HostEntry,
+    backend: &BackendEntry,
     ground: &Ground,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
 ) -> Result<Scene> {
-    begin(start(name, host, ground, common)?, ground.suffix(host), ground, nodes)
+    begin(start(name, backend, ground, common)?, ground.suffix(backend), ground, nodes)
 }
 
 /// The same, on a core that sleeps as soon as it has nothing to do.
 pub fn open_parked(
     name: &str,
-    host: &HostEntry,
+    backend: &BackendEntry,
     ground: &Ground,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
 ) -> Result<Scene> {
-    let start = Start { spins: false, ..start(name, host, ground, common)? };
-    begin(start, ground.suffix(host), ground, nodes)
+    let start = Start { spins: false, ..start(name, backend, ground, common)? };
+    begin(start, ground.suffix(backend), ground, nodes)
 }
 
-fn start(name: &str, host: &HostEntry, ground: &Ground, common: &Common) -> Result<Start> {
-    let suffix = ground.suffix(host);
+fn start(name: &str, backend: &BackendEntry, ground: &Ground, common: &Common) -> Result<Start> {
+    let suffix = ground.suffix(backend);
     if !suffix.is_empty() && common.server.is_some() {
         let text = "a running node has one host: leave --server out, or --host";
         return Err(Error::new(Code::InvalidSetting, text));
     }
     let dir = ground.stage.path().join(format!("{name}{suffix}"));
     let cpu = ground.stage.pins.server;
-    Ok(Start { server: common.server.clone(), ..Start::usual(dir, cpu, host.name()) })
+    Ok(Start { server: common.server.clone(), ..Start::usual(dir, cpu, backend.name()) })
 }
 
 fn begin(start: Start, suffix: String, ground: &Ground, nodes: &Arc<dyn Nodes>) -> Result<Scene> {
@@ -84,11 +84,11 @@ fn begin(start: Start, suffix: String, ground: &Ground, nodes: &Arc<dyn Nodes>) 
 }
 
 /// The hosts that are measured, each of them.
-pub fn hosts(ground: &Ground) -> impl Iterator<Item = &HostEntry> {
-    std::iter::once(&ground.host).chain(&ground.beside)
+pub fn backends(ground: &Ground) -> impl Iterator<Item = &BackendEntry> {
+    std::iter::once(&ground.backend).chain(&ground.other_backends)
 }
 
 /// The floor that pipelined loads are held against: (d).
 pub fn pipelined_floor(ground: &Ground) -> Box<dyn Part> {
-    Box::new(HostFloor::pipelined(&ground.stage, &ground.host))
+    Box::new(HostFloor::pipelined(&ground.stage, &ground.backend))
 }

@@ -29,7 +29,7 @@ const RESUMED_US_MAX: [f64; 2] = [1_300_000.0, 2_000_000.0];
 
 /// The plan of `bench replicated`.
 pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Result<Plan> {
-    if common.server.is_some() || !ground.beside.is_empty() {
+    if common.server.is_some() || !ground.other_backends.is_empty() {
         let text =
             "bench replicated starts its own nodes, on one host: leave --server out, and name one --host";
         return Err(Error::new(Code::InvalidSetting, text));

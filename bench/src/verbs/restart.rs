@@ -48,7 +48,7 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
     );
     let mut parts = floors(ground);
     for (name, stored) in [("restart", little), ("restart_tenfold", much), ("restart_10000", wide)] {
-        parts.push(Box::new(Restart::new(&ground.stage, nodes, ground.host.name(), name, stored)));
+        parts.push(Box::new(Restart::new(&ground.stage, nodes, ground.backend.name(), name, stored)));
     }
     Ok(Plan {
         bench: "restart",

@@ -1,6 +1,6 @@
 //! What every host checks alike before it touches a device or a socket. Holds no state of its own.
 
-use crate::seam::{Access, Durability};
+use crate::traits::{Access, Durability};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;
 use std::io;

@@ -6,20 +6,20 @@ mod check;
 #[cfg(test)]
 mod contract;
 pub mod executor;
-pub mod glommio_host;
+pub mod glommio_backend;
 pub mod local;
 #[cfg(test)]
 mod local_tests;
 pub mod mem;
-pub mod plain_host;
+pub mod plain_backend;
 mod real;
-pub mod ring_host;
-pub mod seam;
+pub mod ring_backend;
+pub mod traits;
 
-pub use seam::*;
+pub use traits::*;
 
 /// Why neither host on io_uring can run here, and what to allow, in a sentence for the operator; none when one can.
 pub fn io_uring_refusal() -> Option<String> {
-    let refusal = ring_host::preflight().err()?;
-    glommio_host::preflight().is_err().then_some(refusal)
+    let refusal = ring_backend::preflight().err()?;
+    glommio_backend::preflight().is_err().then_some(refusal)
 }

@@ -1,7 +1,7 @@
 //! Waiting on one core: a wake-up without allocation, a queue, the first of two futures, a time limit. Plain
 //! `Rc` and `Cell` on any host. Never crosses cores and never blocks; no borrow lives across a wait or a wake.
 
-use crate::Host;
+use crate::IoBackend;
 use pin_project_lite::pin_project;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -86,12 +86,12 @@ impl std::error::Error for Elapsed {}
 
 /// The future's output, unless `limit` is over first; then it is dropped. A future that is done when the limit
 /// is over still wins.
-pub async fn timeout<H: Host, T>(
-    host: &H,
+pub async fn timeout<H: IoBackend, T>(
+    backend: &H,
     limit: Duration,
     future: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
-    match select2(future, host.sleep(limit)).await {
+    match select2(future, backend.sleep(limit)).await {
         Either::Left(value) => Ok(value),
         Either::Right(()) => Err(Elapsed),
     }

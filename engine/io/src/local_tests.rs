@@ -1,8 +1,8 @@
 //! Tests of the one-core primitives, on the simulated machine, and by hand where the exact poll matters.
 
 use crate::local::{Either, LocalQueue, Notify, select2};
-use crate::mem::{MemHost, MemMachine, MemWorld};
-use crate::{Host, Machine};
+use crate::mem::{MemBackend, MemMachine, MemWorld};
+use crate::{IoBackend, Machine};
 use std::cell::RefCell;
 use std::future::{Future, pending, ready};
 use std::pin::pin;
@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-fn simulated<F: Future<Output = ()> + 'static>(main: impl FnOnce(MemHost) -> F + Send + Copy + 'static) {
+fn simulated<F: Future<Output = ()> + 'static>(main: impl FnOnce(MemBackend) -> F + Send + Copy + 'static) {
     for seed in 0..20 {
         MemMachine::new(MemWorld::new(), seed).run(vec![main]).unwrap();
     }
@@ -22,20 +22,20 @@ fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 
 #[test]
 fn notify_one_wakes_in_the_order_of_waiting() {
-    simulated(|host| async move {
+    simulated(|backend| async move {
         let (notify, order) = (Rc::new(Notify::new()), Rc::new(RefCell::new(Vec::new())));
         let mut tasks = Vec::new();
         for n in 0..5 {
             let (notify, order) = (Rc::clone(&notify), Rc::clone(&order));
-            tasks.push(host.spawn(async move {
+            tasks.push(backend.spawn(async move {
                 notify.notified().await;
                 order.borrow_mut().push(n);
             }));
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
         for _ in 0..5 {
             notify.notify_one();
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
         for task in tasks {
             task.await;
@@ -88,17 +88,17 @@ fn a_dropped_waiter_passes_its_wake_up_on() {
 
 #[test]
 fn a_bounded_queue_keeps_order_and_makes_writers_wait() {
-    simulated(|host| async move {
+    simulated(|backend| async move {
         let queue = LocalQueue::bounded(3);
         let writing = queue.clone();
-        let writer = host.spawn(async move {
+        let writer = backend.spawn(async move {
             for n in 0..100 {
                 writing.push(n).await.unwrap();
                 assert!(writing.len() <= 3);
             }
             writing.close();
         });
-        host.sleep(Duration::from_millis(1)).await;
+        backend.sleep(Duration::from_millis(1)).await;
         assert_eq!((queue.len(), queue.try_push(7)), (3, Err(7)));
         let mut got = Vec::new();
         while let Some(n) = queue.pop().await {
@@ -111,12 +111,12 @@ fn a_bounded_queue_keeps_order_and_makes_writers_wait() {
 
 #[test]
 fn several_readers_share_a_queue_without_losing_items() {
-    simulated(|host| async move {
+    simulated(|backend| async move {
         let (queue, got) = (LocalQueue::unbounded(), Rc::new(RefCell::new(Vec::new())));
         let readers: Vec<_> = (0..3)
             .map(|_| {
                 let (queue, got) = (queue.clone(), Rc::clone(&got));
-                host.spawn(async move {
+                backend.spawn(async move {
                     while let Some(n) = queue.pop().await {
                         got.borrow_mut().push(n);
                     }
@@ -126,7 +126,7 @@ fn several_readers_share_a_queue_without_losing_items() {
         for n in 0..50 {
             queue.try_push(n).unwrap();
             if n % 7 == 0 {
-                host.yield_now().await;
+                backend.yield_now().await;
             }
         }
         queue.close();
@@ -140,14 +140,14 @@ fn several_readers_share_a_queue_without_losing_items() {
 
 #[test]
 fn closing_wakes_readers_and_writers() {
-    simulated(|host| async move {
+    simulated(|backend| async move {
         let full = LocalQueue::bounded(1);
         full.try_push(1).unwrap();
         let (writing, empty) = (full.clone(), LocalQueue::<u8>::unbounded());
         let reading = empty.clone();
-        let writer = host.spawn(async move { writing.push(2).await });
-        let reader = host.spawn(async move { reading.pop().await });
-        host.sleep(Duration::from_millis(1)).await;
+        let writer = backend.spawn(async move { writing.push(2).await });
+        let reader = backend.spawn(async move { reading.pop().await });
+        backend.sleep(Duration::from_millis(1)).await;
         full.close();
         empty.close();
         assert_eq!((writer.await, reader.await), (Err(2), None));

@@ -4,11 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
 use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
-use flumen_io::glommio_host::{GlommioConfig, GlommioMachine};
+use flumen_io::glommio_backend::{GlommioConfig, GlommioMachine};
 use flumen_io::local::timeout;
-use flumen_io::plain_host::PlainMachine;
-use flumen_io::ring_host::RingMachine;
-use flumen_io::{Access, Durability, File, Host, Listener, Machine, Stream};
+use flumen_io::plain_backend::PlainMachine;
+use flumen_io::ring_backend::RingMachine;
+use flumen_io::{Access, Durability, File, IoBackend, Listener, Machine, Stream};
 use flumen_model::node::limits::BLOCK_BYTES;
 use socket2::{Domain, Socket, Type};
 use std::io;
@@ -34,13 +34,13 @@ fn allow_no_more() -> u64 {
     allow_descriptors(next as u64)
 }
 
-async fn accepts_when_it_can<H: Host>(host: &H) {
-    let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+async fn accepts_when_it_can<B: IoBackend>(backend: &B) {
+    let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let before = allow_no_more();
     // The kernel takes the connection before anybody accepts it.
     client.connect(&listener.local_addr().into()).unwrap();
-    let refused = timeout(host, Duration::from_millis(120), listener.accept()).await;
+    let refused = timeout(backend, Duration::from_millis(120), listener.accept()).await;
     assert!(refused.is_err(), "there is no descriptor for it, and that is no end of accepting");
     allow_descriptors(before);
     let server = listener.accept().await.unwrap();
@@ -48,41 +48,41 @@ async fn accepts_when_it_can<H: Host>(host: &H) {
 }
 
 /// Everything that needs a descriptor of its own, by name.
-async fn opens<H: Host>(host: &H, dir: &Path) -> Vec<(&'static str, io::Result<()>)> {
-    let listener = host.listen(([127, 0, 0, 1], 0).into()).await;
+async fn opens<B: IoBackend>(backend: &B, dir: &Path) -> Vec<(&'static str, io::Result<()>)> {
+    let listener = backend.listen(([127, 0, 0, 1], 0).into()).await;
     let address = listener.as_ref().map_or(([127, 0, 0, 1], 1).into(), Listener::local_addr);
     vec![
-        ("open", host.open(&dir.join("f"), Access::READ).await.map(drop)),
-        ("open to write", host.open(&dir.join("f"), Access::DURABLE).await.map(drop)),
-        ("create", host.open(&dir.join("new"), Access::WRITE).await.map(drop)),
-        ("list_dir", host.list_dir(dir).await.map(drop)),
-        ("sync_dir", host.sync_dir(dir).await),
-        ("lock", host.lock(&dir.join("lock")).await.map(drop)),
-        ("connect", host.connect(address).await.map(drop)),
+        ("open", backend.open(&dir.join("f"), Access::READ).await.map(drop)),
+        ("open to write", backend.open(&dir.join("f"), Access::DURABLE).await.map(drop)),
+        ("create", backend.open(&dir.join("new"), Access::WRITE).await.map(drop)),
+        ("list_dir", backend.list_dir(dir).await.map(drop)),
+        ("sync_dir", backend.sync_dir(dir).await),
+        ("lock", backend.lock(&dir.join("lock")).await.map(drop)),
+        ("connect", backend.connect(address).await.map(drop)),
         ("listen", listener.map(drop)),
     ]
 }
 
-async fn opens_when_it_can<H: Host>(host: &H, dir: &Path) {
-    let file = host.open(&dir.join("f"), Access::DURABLE).await.unwrap();
+async fn opens_when_it_can<B: IoBackend>(backend: &B, dir: &Path) {
+    let file = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
     let before = allow_no_more();
-    let refused = opens(host, dir).await;
-    let (written, _) = file.write_at(host.buf(BLOCK_BYTES), 0, Durability::Durable).await;
+    let refused = opens(backend, dir).await;
+    let (written, _) = file.write_at(backend.buf(BLOCK_BYTES), 0, Durability::Durable).await;
     allow_descriptors(before);
     for (what, refused) in refused {
         let errno = refused.as_ref().err().and_then(io::Error::raw_os_error);
         assert_eq!(errno, Some(libc::EMFILE), "{what}: {refused:?}");
     }
     written.expect("what is open goes on");
-    for (what, opened) in opens(host, dir).await {
+    for (what, opened) in opens(backend, dir).await {
         assert!(opened.is_ok(), "{what}: {opened:?}");
     }
 }
 
 fn survives<M: Machine>(machine: M, dir: PathBuf) {
-    let main = |host: M::Host| async move {
-        accepts_when_it_can(&host).await;
-        opens_when_it_can(&host, &dir).await;
+    let main = |backend: M::Backend| async move {
+        accepts_when_it_can(&backend).await;
+        opens_when_it_can(&backend, &dir).await;
     };
     machine.run(vec![main]).unwrap();
 }

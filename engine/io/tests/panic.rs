@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test, helpers included")]
 
 use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
-use flumen_io::glommio_host::{GlommioConfig, GlommioMachine};
-use flumen_io::plain_host::PlainMachine;
-use flumen_io::ring_host::RingMachine;
-use flumen_io::{Core, Host, Machine};
+use flumen_io::glommio_backend::{GlommioConfig, GlommioMachine};
+use flumen_io::plain_backend::PlainMachine;
+use flumen_io::ring_backend::RingMachine;
+use flumen_io::{Core, IoBackend, Machine};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -38,10 +38,10 @@ fn a_panic_on_a_core_ends_the_process() {
 fn panics<M: Machine>(make: impl FnOnce(Vec<usize>) -> M) {
     let mut cpus = cpus_allowed().unwrap();
     cpus.push(cpus[0]);
-    let main = |host: M::Host| async move {
-        host.sleep(Duration::from_millis(10)).await;
-        assert_eq!(host.core(), Core(0), "an invariant is broken");
-        host.sleep(Duration::from_secs(3600)).await;
+    let main = |backend: M::Backend| async move {
+        backend.sleep(Duration::from_millis(10)).await;
+        assert_eq!(backend.core(), Core(0), "an invariant is broken");
+        backend.sleep(Duration::from_secs(3600)).await;
     };
     make(cpus).run(vec![main, main]).unwrap();
 }

@@ -12,11 +12,13 @@
 
 use bytes::{Bytes, BytesMut};
 use flumen_io::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
-use flumen_io::glommio_host::{GlommioConfig, GlommioMachine};
+use flumen_io::glommio_backend::{GlommioConfig, GlommioMachine};
 use flumen_io::local::join2;
-use flumen_io::plain_host::PlainMachine;
-use flumen_io::ring_host::RingMachine;
-use flumen_io::{Access, Buf, Durability, File, Host, Listener, Machine, Read, Receiver, Sender, Stream};
+use flumen_io::plain_backend::PlainMachine;
+use flumen_io::ring_backend::RingMachine;
+use flumen_io::{
+    Access, Buf, Durability, File, IoBackend, Listener, Machine, Read, Receiver, Sender, Stream,
+};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,7 +35,7 @@ const STANDSTILL: Duration = Duration::from_secs(60);
 const COUNT_MIN: u64 = 100;
 const MESSAGE_BYTES: usize = 256;
 
-type Main<H> = Box<dyn FnOnce(H) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// What moved on, by kind; and when to stop.
 #[derive(Default)]
@@ -97,9 +99,9 @@ async fn round_trips(stream: impl Stream, progress: Arc<Progress>) {
     }
 }
 
-async fn durable_writes(host: impl Host, dir: PathBuf, progress: Arc<Progress>) {
-    let file = host.open(&dir.join(format!("core-{}", host.core().0)), Access::DURABLE).await.unwrap();
-    let mut buf = host.buf(BLOCK);
+async fn durable_writes(backend: impl IoBackend, dir: PathBuf, progress: Arc<Progress>) {
+    let file = backend.open(&dir.join(format!("core-{}", backend.core().0)), Access::DURABLE).await.unwrap();
+    let mut buf = backend.buf(BLOCK);
     buf.bytes_mut().fill(1);
     let mut position = 0;
     while !progress.stopped() {
@@ -112,33 +114,33 @@ async fn durable_writes(host: impl Host, dir: PathBuf, progress: Arc<Progress>) 
 }
 
 /// Answers the other core, and sends it the address to connect to.
-async fn serve(host: &impl Host, address_tx: impl Sender<SocketAddr>, progress: &Progress) {
-    let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+async fn serve(backend: &impl IoBackend, address_tx: impl Sender<SocketAddr>, progress: &Progress) {
+    let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
     assert!(address_tx.send(listener.local_addr()).await.is_ok());
     for _ in 0..2 {
         let stream = listener.accept().await.unwrap();
-        drop(host.spawn(echo(stream)));
+        drop(backend.spawn(echo(stream)));
     }
     while !progress.stopped() {
-        host.sleep(Duration::from_millis(5)).await;
+        backend.sleep(Duration::from_millis(5)).await;
     }
 }
 
-fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) -> Vec<Main<M::Host>> {
+fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) -> Vec<Main<M::Backend>> {
     let (there_tx, there_rx) = machine.channel::<u64>(256);
     let (back_tx, back_rx) = machine.channel::<u64>(256);
     let (address_tx, address_rx) = machine.channel::<SocketAddr>(256);
     let (near, far) = (Arc::clone(progress), Arc::clone(progress));
     let near_dir = dir.clone();
-    let asking: Main<M::Host> = Box::new(move |host| {
+    let asking: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
-            let (tx, rx) = join2(host.sender(there_tx), host.receiver(back_rx)).await;
-            let address = host.receiver(address_rx).await.recv().await.unwrap();
-            let writes = host.spawn(durable_writes(host.clone(), near_dir, Arc::clone(&near)));
-            let first = host.connect(address).await.unwrap();
-            let second = host.connect(address).await.unwrap();
-            let first = host.spawn(round_trips(first, Arc::clone(&near)));
-            let second = host.spawn(round_trips(second, Arc::clone(&near)));
+            let (tx, rx) = join2(backend.sender(there_tx), backend.receiver(back_rx)).await;
+            let address = backend.receiver(address_rx).await.recv().await.unwrap();
+            let writes = backend.spawn(durable_writes(backend.clone(), near_dir, Arc::clone(&near)));
+            let first = backend.connect(address).await.unwrap();
+            let second = backend.connect(address).await.unwrap();
+            let first = backend.spawn(round_trips(first, Arc::clone(&near)));
+            let second = backend.spawn(round_trips(second, Arc::clone(&near)));
             while !near.stopped() {
                 tx.send(1).await.unwrap();
                 assert_eq!(rx.recv().await, Some(2));
@@ -148,17 +150,17 @@ fn mains<M: Machine>(machine: &mut M, dir: PathBuf, progress: &Arc<Progress>) ->
             join2(writes, join2(first, second)).await;
         })
     });
-    let answering: Main<M::Host> = Box::new(move |host| {
+    let answering: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
-            let (rx, tx) = join2(host.receiver(there_rx), host.sender(back_tx)).await;
-            let address_tx = host.sender(address_tx).await;
-            let writes = host.spawn(durable_writes(host.clone(), dir, Arc::clone(&far)));
-            let messages = host.spawn(async move {
+            let (rx, tx) = join2(backend.receiver(there_rx), backend.sender(back_tx)).await;
+            let address_tx = backend.sender(address_tx).await;
+            let writes = backend.spawn(durable_writes(backend.clone(), dir, Arc::clone(&far)));
+            let messages = backend.spawn(async move {
                 while let Some(n) = rx.recv().await {
                     tx.send(n + 1).await.unwrap();
                 }
             });
-            serve(&host, address_tx, &far).await;
+            serve(&backend, address_tx, &far).await;
             join2(messages, writes).await;
         })
     });

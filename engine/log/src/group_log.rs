@@ -4,7 +4,7 @@
 use crate::group_state::{Damaged, GroupState};
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, Offset};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Point, Term};
 use std::cell::{Cell, Ref, RefCell};
@@ -17,10 +17,10 @@ struct Span {
 }
 
 /// One group's log.
-pub struct GroupLog<H: Host> {
+pub struct GroupLog<B: IoBackend> {
     group: GroupId,
     state: RefCell<GroupState>,
-    segments: Option<Segments<H>>,
+    segments: Option<Segments<B>>,
     /// Journal files with frames of this group that no checkpoint covers yet, oldest first.
     spans: RefCell<Vec<Span>>,
     /// The file where the newest durable checkpoint begins, and the index it covers.
@@ -36,8 +36,8 @@ pub struct GroupLog<H: Host> {
     replayed: RefCell<Vec<Entry>>,
 }
 
-impl<H: Host> GroupLog<H> {
-    pub(crate) fn new(group: GroupId, state: GroupState, segments: Option<Segments<H>>) -> GroupLog<H> {
+impl<B: IoBackend> GroupLog<B> {
+    pub(crate) fn new(group: GroupId, state: GroupState, segments: Option<Segments<B>>) -> GroupLog<B> {
         if let Some(segments) = &segments {
             segments.set_missing(&state.holes);
         }
@@ -67,7 +67,7 @@ impl<H: Host> GroupLog<H> {
     }
 
     /// The stored batches; `None` for state groups.
-    pub fn segments(&self) -> Option<&Segments<H>> {
+    pub fn segments(&self) -> Option<&Segments<B>> {
         self.segments.as_ref()
     }
 

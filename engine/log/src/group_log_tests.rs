@@ -1,11 +1,11 @@
 //! What a group notes of itself: which journal files it needs, and what is damaged.
 
 use super::*;
-use flumen_io::mem::MemHost;
+use flumen_io::mem::MemBackend;
 use flumen_model::{PartitionNumber, TopicId};
 use flumen_replication::{Index, ReplicaId, Term};
 
-fn log() -> GroupLog<MemHost> {
+fn log() -> GroupLog<MemBackend> {
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
     let state = GroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
     GroupLog::new(GroupId::FIRST_DATA, state, None)

@@ -17,7 +17,7 @@ use crate::segment::{OpenFiles, ReadBudget, SegmentDamage};
 use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
 use checkpoints::Survey;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{GroupId, Offset, Result};
 use flumen_replication::{Entry, Restored};
@@ -40,19 +40,19 @@ pub trait Replay {
 }
 
 /// One group as it was found.
-pub struct RecoveredGroup<H: Host> {
+pub struct RecoveredGroup<B: IoBackend> {
     /// Its log, spread as far as memory asked for.
-    pub log: Rc<GroupLog<H>>,
+    pub log: Rc<GroupLog<B>>,
     /// What the Raft driver starts from; `None` while the group is damaged, for it may not lead nor vote.
     pub restored: Option<Restored>,
 }
 
 /// What was found in a shard's directory.
-pub struct Recovered<H: Host> {
+pub struct Recovered<B: IoBackend> {
     /// The log, ready to run.
-    pub log: Rc<ShardLog<H>>,
+    pub log: Rc<ShardLog<B>>,
     /// All groups, ascending.
-    pub groups: Vec<RecoveredGroup<H>>,
+    pub groups: Vec<RecoveredGroup<B>>,
     /// As [`Inspected::unread`].
     pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal shows of other groups.
@@ -62,9 +62,9 @@ pub struct Recovered<H: Host> {
 }
 
 /// What [`inspect`] found.
-pub struct Inspected<H: Host> {
+pub struct Inspected<B: IoBackend> {
     /// All groups, ascending.
-    pub groups: Vec<Rc<GroupLog<H>>>,
+    pub groups: Vec<Rc<GroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
     pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal shows of other groups.
@@ -99,28 +99,28 @@ pub fn append_bytes_max(journal_file_bytes: u64) -> usize {
 ///
 /// # Errors
 /// What makes the whole shard unreadable: the journal's directory is missing, a format is newer, a read fails.
-pub async fn recover<H: Host>(
-    host: &H,
+pub async fn recover<B: IoBackend>(
+    backend: &B,
     spec: ShardLogSpec,
     replay: &mut impl Replay,
-) -> Result<Recovered<H>> {
+) -> Result<Recovered<B>> {
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
     let PutBack { groups: mut replaying, by_file, unread, traces, report } =
-        put_back(host, &spec, &open_files, replay).await?;
+        put_back(backend, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
     for (&id, group) in replaying.iter_mut().filter(|(_, group)| group.log.damaged().is_some()) {
         group.apply_durable(id, replay)?;
         group.give_up_open();
     }
-    let journal = Rc::new(Journal::open(host, spec.journal_spec(), &report).await?);
+    let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
     let logs = replaying.iter().map(|(&id, group)| (id, group.log.clone())).collect();
     let node_dir = spec.dir.parent().expect("a shard lies in a node's directory");
-    let superblock = Superblock::read(host, node_dir).await?;
+    let superblock = Superblock::read(backend, node_dir).await?;
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
-    let log = ShardLog::assemble(host.clone(), spec, journal, logs, by_file, budget, open_files);
+    let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
     log.is_member.set(has(Feature::Cluster));
     if has(Feature::WriteOnce) {
         log.write_once();
@@ -138,15 +138,15 @@ pub async fn recover<H: Host>(
 ///
 /// # Errors
 /// As [`recover`].
-pub async fn inspect<H: Host>(
-    host: &H,
+pub async fn inspect<B: IoBackend>(
+    backend: &B,
     mut spec: ShardLogSpec,
     replay: &mut impl Replay,
-) -> Result<Inspected<H>> {
+) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let PutBack { groups: mut replaying, unread, traces, report, .. } =
-        put_back(host, &spec, &open_files, replay).await?;
+        put_back(backend, &spec, &open_files, replay).await?;
     for (&id, group) in &mut replaying {
         group.apply_durable(id, replay)?;
     }
@@ -154,26 +154,26 @@ pub async fn inspect<H: Host>(
     Ok(Inspected { groups, unread, traces, report })
 }
 
-struct PutBack<H: Host> {
-    groups: BTreeMap<GroupId, Replaying<H>>,
+struct PutBack<B: IoBackend> {
+    groups: BTreeMap<GroupId, Replaying<B>>,
     by_file: BTreeMap<u64, Vec<GroupId>>,
     unread: BTreeMap<GroupId, SegmentDamage>,
     traces: Traces,
     report: ScanReport,
 }
 
-async fn put_back<H: Host>(
-    host: &H,
+async fn put_back<B: IoBackend>(
+    backend: &B,
     spec: &ShardLogSpec,
-    open_files: &Rc<OpenFiles<H>>,
+    open_files: &Rc<OpenFiles<B>>,
     replay: &mut impl Replay,
-) -> Result<PutBack<H>> {
+) -> Result<PutBack<B>> {
     let journal_spec = spec.journal_spec();
     let mut survey = Survey::new(replay);
-    journal::scan(host, &journal_spec, &mut survey).await?;
+    journal::scan(backend, &journal_spec, &mut survey).await?;
     let surveyed = survey.finish();
-    let mut replayer = Replayer::new(host.clone(), spec.clone(), open_files, surveyed, replay)?;
-    let report = journal::scan(host, &journal_spec, &mut replayer).await?;
+    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, surveyed, replay)?;
+    let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
     replayer.judge(&report.damage);
     let unread = replayer.judge_unread();
     for (&id, group) in &replayer.groups {

@@ -21,7 +21,7 @@ use crate::journal::{Journal, Ticket};
 use crate::recovery::Lost;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::limits::{CHUNK_BYTES, Limits};
 use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
@@ -129,25 +129,25 @@ pub struct LogStats {
 }
 
 /// One shard's log.
-pub struct ShardLog<H: Host> {
-    this: Weak<ShardLog<H>>,
-    pub(crate) host: H,
+pub struct ShardLog<B: IoBackend> {
+    this: Weak<ShardLog<B>>,
+    pub(crate) backend: B,
     pub(crate) spec: ShardLogSpec,
-    journal: Rc<Journal<H>>,
-    groups: RefCell<BTreeMap<GroupId, Rc<GroupLog<H>>>>,
+    journal: Rc<Journal<B>>,
+    groups: RefCell<BTreeMap<GroupId, Rc<GroupLog<B>>>>,
     in_flight: RefCell<VecDeque<(Ticket, InFlight)>>,
     /// Groups by the journal file that their frames are in.
     by_file: RefCell<BTreeMap<u64, Vec<GroupId>>>,
-    spread_queue: RefCell<VecDeque<Rc<GroupLog<H>>>>,
-    cache_order: RefCell<VecDeque<(Rc<GroupLog<H>>, usize)>>,
+    spread_queue: RefCell<VecDeque<Rc<GroupLog<B>>>>,
+    cache_order: RefCell<VecDeque<(Rc<GroupLog<B>>, usize)>>,
     cached_bytes: Cell<usize>,
     /// Wakes the spreader, the checkpointer and whoever waits for room.
     spread_wake: Notify,
     checkpoint_wake: Notify,
     room: Notify,
     pub(crate) budget: Rc<ReadBudget>,
-    pub(crate) open_files: Rc<OpenFiles<H>>,
-    space: Space<H>,
+    pub(crate) open_files: Rc<OpenFiles<B>>,
+    space: Space<B>,
     once: Once,
     closing: Cell<bool>,
     /// A journal file is not free for entries that are neither applied nor replaced yet.
@@ -162,22 +162,22 @@ pub struct ShardLog<H: Host> {
     checkpoint_sequence: Cell<u64>,
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     pub(crate) fn assemble(
-        host: H,
+        backend: B,
         spec: ShardLogSpec,
-        journal: Rc<Journal<H>>,
-        groups: BTreeMap<GroupId, Rc<GroupLog<H>>>,
+        journal: Rc<Journal<B>>,
+        groups: BTreeMap<GroupId, Rc<GroupLog<B>>>,
         by_file: BTreeMap<u64, Vec<GroupId>>,
         budget: Rc<ReadBudget>,
-        open_files: Rc<OpenFiles<H>>,
-    ) -> Rc<ShardLog<H>> {
-        let sequence = host.entropy();
-        let is_referred = |log: &&Rc<GroupLog<H>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
+        open_files: Rc<OpenFiles<B>>,
+    ) -> Rc<ShardLog<B>> {
+        let sequence = backend.entropy();
+        let is_referred = |log: &&Rc<GroupLog<B>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
         let referred = groups.values().filter(is_referred).map(|log| log.group()).collect();
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),
-            host,
+            backend,
             spec,
             journal,
             groups: RefCell::new(groups),
@@ -204,12 +204,12 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// The group's log.
-    pub fn group(&self, group: GroupId) -> Option<Rc<GroupLog<H>>> {
+    pub fn group(&self, group: GroupId) -> Option<Rc<GroupLog<B>>> {
         self.groups.borrow().get(&group).cloned()
     }
 
     /// All groups, ascending.
-    pub fn groups(&self) -> Vec<Rc<GroupLog<H>>> {
+    pub fn groups(&self) -> Vec<Rc<GroupLog<B>>> {
         self.groups.borrow().values().cloned().collect()
     }
 
@@ -219,7 +219,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// The journal, for its figures.
-    pub fn journal(&self) -> &Journal<H> {
+    pub fn journal(&self) -> &Journal<B> {
         &self.journal
     }
 
@@ -256,7 +256,7 @@ impl<H: Host> ShardLog<H> {
         partition: PartitionNumber,
         replica: ReplicaId,
         start: Point,
-    ) -> Rc<GroupLog<H>> {
+    ) -> Rc<GroupLog<B>> {
         let log =
             self.begin_group(group, topic, partition, GroupState::birth(topic, partition, replica, start));
         self.append_birth(&log);
@@ -265,7 +265,7 @@ impl<H: Host> ShardLog<H> {
 
     /// A birth is a checkpoint of an empty group: it names the topic, so that `check` needs no metadata. To a cluster's
     /// member the group may come back as another replica.
-    fn append_birth(&self, log: &GroupLog<H>) {
+    fn append_birth(&self, log: &GroupLog<B>) {
         if self.is_member.get() {
             self.append_anew(log.group(), &log.state(), Vec::new(), None);
         } else {
@@ -283,7 +283,7 @@ impl<H: Host> ShardLog<H> {
         replica: ReplicaId,
         mut start: Point,
         lost: Lost,
-    ) -> Rc<GroupLog<H>> {
+    ) -> Rc<GroupLog<B>> {
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);
         let mut state = GroupState::birth(topic, partition, replica, start);
@@ -302,7 +302,7 @@ impl<H: Host> ShardLog<H> {
         topic: TopicId,
         partition: PartitionNumber,
         state: GroupState,
-    ) -> Rc<GroupLog<H>> {
+    ) -> Rc<GroupLog<B>> {
         let segments =
             (!group.is_state()).then(|| Segments::empty(self.segments_spec(group, topic, partition)));
         let log = Rc::new(GroupLog::new(group, state, segments));
@@ -316,7 +316,7 @@ impl<H: Host> ShardLog<H> {
         group: GroupId,
         topic: TopicId,
         partition: PartitionNumber,
-    ) -> SegmentsSpec<H> {
+    ) -> SegmentsSpec<B> {
         SegmentsSpec {
             dir: self.spec.partition_dir(topic, partition),
             seed: self.spec.segment_seed(group),
@@ -330,7 +330,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Takes a committed entry into the group's log and the cache.
-    pub fn apply(&self, log: &Rc<GroupLog<H>>, entry: &Entry) {
+    pub fn apply(&self, log: &Rc<GroupLog<B>>, entry: &Entry) {
         let bytes = log.apply(entry);
         if entry.kind == EntryKind::Conf {
             // A start leaves all that follows it to Raft, and no tool can read that before.
@@ -345,7 +345,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Counts what recovery left in a group's memory.
-    pub(crate) fn adopt(&self, log: &Rc<GroupLog<H>>) {
+    pub(crate) fn adopt(&self, log: &Rc<GroupLog<B>>) {
         log.spread_queued.set(false);
         let bytes = log.segments().map_or(0, Segments::cached_bytes);
         if bytes > 0 {
@@ -353,7 +353,7 @@ impl<H: Host> ShardLog<H> {
         }
     }
 
-    fn cache(&self, log: &Rc<GroupLog<H>>, bytes: usize) {
+    fn cache(&self, log: &Rc<GroupLog<B>>, bytes: usize) {
         let total = self.cached_bytes.get() + bytes;
         self.cached_bytes.set(total);
         let mut order = self.cache_order.borrow_mut();
@@ -371,7 +371,7 @@ impl<H: Host> ShardLog<H> {
         }
     }
 
-    pub(crate) fn queue_spread(&self, log: &Rc<GroupLog<H>>) {
+    pub(crate) fn queue_spread(&self, log: &Rc<GroupLog<B>>) {
         if !log.spread_queued.replace(true) {
             self.spread_queue.borrow_mut().push_back(log.clone());
             self.spread_wake.notify_one();

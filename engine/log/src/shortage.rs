@@ -1,7 +1,7 @@
 //! Errors which only say that the machine has no descriptor or no memory for an open at the moment. Nothing is lost with
 //! them: whoever must have the file waits. Never for a write or a flush: these are not tried again.
 
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use std::fmt;
 use std::io;
 use std::path::Path;
@@ -57,14 +57,14 @@ impl Refusal for io::Error {
 }
 
 /// Tries until the machine gives what it takes; any other end is the caller's.
-pub(crate) async fn wait_out<H: Host, T, E: Refusal, F: Future<Output = Result<T, E>>>(
-    host: &H,
+pub(crate) async fn wait_out<B: IoBackend, T, E: Refusal, F: Future<Output = Result<T, E>>>(
+    backend: &B,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
     let mut pause = PAUSE_MIN;
     loop {
         match attempt().await {
-            Err(error) if error.lack().is_some() => host.sleep(pause).await,
+            Err(error) if error.lack().is_some() => backend.sleep(pause).await,
             done => return done,
         }
         pause = (pause * 2).min(PAUSE_MAX);
@@ -72,8 +72,8 @@ pub(crate) async fn wait_out<H: Host, T, E: Refusal, F: Future<Output = Result<T
 }
 
 /// [`Host::sync_dir`], whose refusals are those of its open: out of memory may be the flush's own word.
-pub(crate) async fn sync_dir<H: Host>(host: &H, dir: &Path) -> io::Result<()> {
-    host.sync_dir(dir).await.map_err(|error| match error.lack() {
+pub(crate) async fn sync_dir<B: IoBackend>(backend: &B, dir: &Path) -> io::Result<()> {
+    backend.sync_dir(dir).await.map_err(|error| match error.lack() {
         Some(Lack::Memory) => io::Error::other(error),
         _ => error,
     })

@@ -8,7 +8,7 @@ mod member;
 pub use features::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 pub use member::{FIRST_MEMBERS_MAX, Member};
 
-use flumen_io::{Access, Buf, Durability, File, Host};
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::{BLOCK_BYTES, NAME_BYTES_MAX};
 use flumen_model::{Code, Error, Result};
 use rkyv::rancor::Failure;
@@ -192,20 +192,20 @@ impl Superblock {
     ///
     /// # Errors
     /// A newer format, both copies damaged, or the disk.
-    pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<Option<Superblock>> {
-        let Some((newest, damaged)) = Superblock::read(host, dir).await? else { return Ok(None) };
+    pub async fn load<B: IoBackend>(backend: &B, dir: &Path) -> Result<Option<Superblock>> {
+        let Some((newest, damaged)) = Superblock::read(backend, dir).await? else { return Ok(None) };
         // Whoever wrote them may have been killed before their flush: a power loss would then take a node's directory
         // for one that was never formatted.
         for name in COPIES.into_iter().filter(|name| !damaged.contains(name)) {
             let path = dir.join(name);
             let file =
-                host.open(&path, Access::READ).await.map_err(|error| failed(&path, "opened", &error))?;
+                backend.open(&path, Access::READ).await.map_err(|error| failed(&path, "opened", &error))?;
             file.sync_data().await.map_err(|error| failed(&path, "flushed", &error))?;
         }
-        host.sync_dir(dir).await.map_err(|error| failed(dir, "flushed", &error))?;
+        backend.sync_dir(dir).await.map_err(|error| failed(dir, "flushed", &error))?;
         for name in damaged {
             tracing::warn!(copy = name, dir = %dir.display(), "a copy of the superblock is damaged: writing it again");
-            newest.write(host, dir, name).await?;
+            newest.write(backend, dir, name).await?;
         }
         Ok(Some(newest))
     }
@@ -214,10 +214,13 @@ impl Superblock {
     ///
     /// # Errors
     /// As [`Superblock::load`], without those of writing.
-    pub async fn read<H: Host>(host: &H, dir: &Path) -> Result<Option<(Superblock, Vec<&'static str>)>> {
+    pub async fn read<B: IoBackend>(
+        backend: &B,
+        dir: &Path,
+    ) -> Result<Option<(Superblock, Vec<&'static str>)>> {
         let mut copies = Vec::with_capacity(COPIES.len());
         for name in COPIES {
-            copies.push(read(host, &dir.join(name)).await?);
+            copies.push(read(backend, &dir.join(name)).await?);
         }
         let decoded: Vec<_> =
             copies.iter().map(|copy| copy.as_deref().and_then(Superblock::decode)).collect();
@@ -241,9 +244,9 @@ impl Superblock {
     ///
     /// # Errors
     /// The disk.
-    pub async fn create<H: Host>(&self, host: &H, dir: &Path) -> Result<()> {
+    pub async fn create<B: IoBackend>(&self, backend: &B, dir: &Path) -> Result<()> {
         for name in COPIES {
-            self.write(host, dir, name).await?;
+            self.write(backend, dir, name).await?;
         }
         Ok(())
     }
@@ -252,27 +255,27 @@ impl Superblock {
     ///
     /// # Errors
     /// The disk. The copy before is intact all the same.
-    pub async fn store<H: Host>(&mut self, host: &H, dir: &Path) -> Result<()> {
+    pub async fn store<B: IoBackend>(&mut self, backend: &B, dir: &Path) -> Result<()> {
         self.sequence += 1;
-        self.write(host, dir, COPIES[(self.sequence % 2) as usize]).await
+        self.write(backend, dir, COPIES[(self.sequence % 2) as usize]).await
     }
 
-    async fn write<H: Host>(&self, host: &H, dir: &Path, name: &str) -> Result<()> {
+    async fn write<B: IoBackend>(&self, backend: &B, dir: &Path, name: &str) -> Result<()> {
         let path = dir.join(name);
         let failed = |error| failed(&path, "written", &error);
-        let file = host.open(&path, Access::WRITE).await.map_err(failed)?;
-        let mut buf = host.buf(BLOCK_BYTES);
+        let file = backend.open(&path, Access::WRITE).await.map_err(failed)?;
+        let mut buf = backend.buf(BLOCK_BYTES);
         self.encode(buf.bytes_mut());
         let (result, _) = file.write_at(buf, 0, Durability::Volatile).await;
         result.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
-        host.sync_dir(dir).await.map_err(failed)
+        backend.sync_dir(dir).await.map_err(failed)
     }
 }
 
 /// The bytes of a copy, or `None` when it is missing or empty. What cannot be read is as good as damaged.
-async fn read<H: Host>(host: &H, path: &Path) -> Result<Option<Vec<u8>>> {
-    let file = match host.open(path, Access::READ).await {
+async fn read<B: IoBackend>(backend: &B, path: &Path) -> Result<Option<Vec<u8>>> {
+    let file = match backend.open(path, Access::READ).await {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(path, "opened", &error)),

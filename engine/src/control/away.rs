@@ -3,7 +3,7 @@
 
 use crate::metadata::{Command, Metadata};
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long a node may have been missing among those that answer. Who is among them has answered within a second or so.
 const MISSING_MOST: Duration = Duration::from_secs(2);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Keeps the metadata's word on who is away, whenever this node leads them.
     pub(super) async fn note_who_is_away(&self) {
         let Some(control) = self.control() else { return };
         let mut heard = BTreeMap::new();
         while !self.closing.get() {
-            let before = self.host.now();
-            self.host.sleep(LOOK_EVERY).await;
-            let has_stood_still = self.host.now().since(before) > MISSING_MOST / 2;
+            let before = self.backend.now();
+            self.backend.sleep(LOOK_EVERY).await;
+            let has_stood_still = self.backend.now().since(before) > MISSING_MOST / 2;
             if has_stood_still || !control.metadata.is_serving() {
                 heard.clear();
                 continue;
             }
-            let (now, view) = (self.host.now(), control.metadata.with(Metadata::view));
+            let (now, view) = (self.backend.now(), control.metadata.with(Metadata::view));
             for (id, answers) in control.metadata.answering() {
                 let last = heard.entry(id).or_insert(now);
                 if answers {

@@ -4,7 +4,7 @@
 use super::{Control, closing};
 use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::OnceCell;
@@ -23,7 +23,7 @@ type FeaturesOf = Box<dyn Fn(NodeId) -> Option<u64>>;
 #[derive(Default)]
 pub(super) struct Readers(OnceCell<FeaturesOf>);
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     /// Lets it know what the other nodes can read. `features_of` gives what a node said when it last connected, a bit each, or none
     /// while it has not been heard of.
     pub fn connect_readers(&self, features_of: impl Fn(NodeId) -> Option<u64> + 'static) {
@@ -67,7 +67,7 @@ impl<H: Host> Control<H> {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Takes a feature on, wherever something will be written that needs it: in the directory of a node that is alone, else in the
     /// whole cluster. Only then may it be proposed.
     ///
@@ -139,7 +139,7 @@ impl<H: Host> Shard<H> {
             )?;
             self.command(&Command::FinalizeFeatures { features }).await?;
             if view.nodes().iter().any(|node| node.away) {
-                self.host.sleep(SHUT_OUT_WITHIN).await;
+                self.backend.sleep(SHUT_OUT_WITHIN).await;
             }
         }
         Ok(())
@@ -156,7 +156,7 @@ impl<H: Host> Shard<H> {
         for feature in Feature::finalized(new).chain(is_final.then_some(Feature::WriteOnce)) {
             while let Err(error) = self.log.take_on(feature).await {
                 tracing::error!(%error, feature = feature.what(), "the directory cannot take on yet what the cluster uses");
-                self.host.sleep(AGAIN).await;
+                self.backend.sleep(AGAIN).await;
                 if self.closing.get() {
                     return Err(closing());
                 }

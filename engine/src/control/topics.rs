@@ -4,12 +4,12 @@ use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic
 use crate::positions;
 use crate::replicated::is_alone;
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use std::sync::Arc;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// What the node's configuration says for topics that say nothing.
     pub fn topic_defaults(&self) -> &TopicSettings {
         &self.topic_defaults
@@ -76,8 +76,8 @@ impl<H: Host> Shard<H> {
         let settings = whole(&name, TopicSettings::default().altered(pairs)?)?;
         Ok(Command::CreateTopic(CreateTopic {
             name,
-            id_bits: (u128::from(self.host.entropy()) << 64) | u128::from(self.host.entropy()),
-            time: UnixMillis(self.host.wall_ms()),
+            id_bits: (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy()),
+            time: UnixMillis(self.backend.wall_ms()),
             partitions,
             partitions_per_shard_max: self.partitions_per_shard_max(),
             settings,

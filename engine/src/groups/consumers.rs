@@ -7,20 +7,20 @@ use super::{
 use crate::control::Control;
 use crate::positions::Subscription;
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Result;
 use std::rc::Rc;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Answers a member when what it asks for is durable, which most heartbeats need not wait for.
     pub(super) async fn hear_consumer(
         self: &Rc<Self>,
-        control: &Control<H>,
+        control: &Control<B>,
         now: Now,
         ask: ConsumerHeartbeat,
     ) -> Result<Answer> {
         let (call, taker) = control.desk.wait();
-        let chance = (u128::from(self.host.entropy()) << 64) | u128::from(self.host.entropy());
+        let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
         control.positions.with(|positions| {
             let stored = positions.subscription(&ask.group).and_then(Subscription::generation);
             let mut coordinator = control.desk.coordinator.borrow_mut();
@@ -32,7 +32,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {
         let live = self.desk.coordinator.borrow();
         // One that is not durable yet is told of a moment later.

@@ -15,7 +15,7 @@ use crate::positions::{
 };
 use crate::shard::Shard;
 use flumen_io::local::Notify;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
 use flumen_model::{Code, Error, Offset, Result, TopicId};
 use flumen_replication::Term;
@@ -119,7 +119,7 @@ impl Drop for Committing<'_> {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Asks the consumer groups, on shard 0.
     ///
     /// # Errors
@@ -149,7 +149,7 @@ impl<H: Host> Shard<H> {
         Ok(match ask {
             Ask::JoinGroup(ask) => {
                 let (call, taker) = desk.wait();
-                let chance = (u128::from(self.host.entropy()) << 64) | u128::from(self.host.entropy());
+                let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
                 control.positions.with(|positions| {
                     let stored = positions.subscription(&ask.group).and_then(Subscription::generation);
                     desk.coordinator.borrow_mut().join(now, call, ask, chance, stored);
@@ -209,7 +209,7 @@ impl<H: Host> Shard<H> {
         })
     }
 
-    async fn clear_offsets(&self, control: &Control<H>, request: ClearOffsets) -> Result<()> {
+    async fn clear_offsets(&self, control: &Control<B>, request: ClearOffsets) -> Result<()> {
         let ClearOffsets { mut commit, cleared } = request;
         let subscription = SubscriptionName::of_group(&commit.group)?;
         let is_known = control.positions.with(|positions| positions.subscription(&commit.group).is_some());
@@ -237,7 +237,7 @@ impl<H: Host> Shard<H> {
         self.commit_offsets(control, commit).await
     }
 
-    async fn commit_offsets(&self, control: &Control<H>, ask: CommitOffsets) -> Result<()> {
+    async fn commit_offsets(&self, control: &Control<B>, ask: CommitOffsets) -> Result<()> {
         let now = self.moment();
         let is_known = control.positions.with(|positions| positions.subscription(&ask.group).is_some());
         control.check_queues(&ask)?;
@@ -259,13 +259,13 @@ impl<H: Host> Shard<H> {
         self.position_command(&Command::Commit(commit)).await.map(|_| ())
     }
 
-    async fn delete_group(&self, control: &Control<H>, group: &str) -> Result<()> {
+    async fn delete_group(&self, control: &Control<B>, group: &str) -> Result<()> {
         let subscription = SubscriptionName::of_group(group)?;
         control.desk.coordinator.borrow().check_delete(group)?;
         self.position_command(&Command::DeleteSubscription { subscription }).await.map(|_| ())
     }
 
-    async fn delete_offsets(&self, control: &Control<H>, ask: DeleteOffsets) -> Result<Vec<Result<()>>> {
+    async fn delete_offsets(&self, control: &Control<B>, ask: DeleteOffsets) -> Result<Vec<Result<()>>> {
         check_named(&ask.group)?;
         let name = SubscriptionName::of_group(&ask.group)?;
         let is_known = control.positions.with(|positions| positions.subscription(&ask.group).is_some());
@@ -276,7 +276,7 @@ impl<H: Host> Shard<H> {
         let mut answers = Vec::with_capacity(ask.topics.len());
         for topic in ask.topics {
             // Each check reads the subscriptions of all members.
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
             let names = std::iter::once(topic.name.as_str());
             let mut answer = control.desk.coordinator.borrow().check_forget(&ask.group, names)?.remove(0);
             // To the command, no partitions mean all of them.
@@ -291,7 +291,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Does what the coordinator wants done.
-    pub(super) fn carry_out(self: &Rc<Self>, control: &Control<H>) {
+    pub(super) fn carry_out(self: &Rc<Self>, control: &Control<B>) {
         let desk = &control.desk;
         let effects = desk.coordinator.borrow_mut().take_effects();
         for effect in effects {
@@ -314,13 +314,13 @@ impl<H: Host> Shard<H> {
         let proposed = self.propose_position(&Command::SetGeneration(set));
         let term = self.control().and_then(|control| control.desk.term.get());
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             let result = match proposed {
                 Ok(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).flatten().map(|_| ()),
                 Err(error) => Err(error),
             };
             // Whoever has taken over since knows by himself what is durable.
-            let is_same = |control: &&Control<H>| term.is_some() && control.desk.term.get() == term;
+            let is_same = |control: &&Control<B>| term.is_some() && control.desk.term.get() == term;
             let Some(control) = this.control().filter(is_same) else { return };
             control.desk.coordinator.borrow_mut().stored(this.moment(), &group, why, result);
             this.carry_out(control);
@@ -328,7 +328,7 @@ impl<H: Host> Shard<H> {
     }
 
     pub(crate) fn moment(&self) -> Now {
-        Now { mono: self.host.now(), wall: self.timestamp() }
+        Now { mono: self.backend.now(), wall: self.timestamp() }
     }
 
     pub(super) fn bounds(&self) -> Bounds {
@@ -338,7 +338,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     fn list_groups(&self) -> Vec<GroupListing> {
         self.positions.with(|positions| {
             let mut groups: BTreeMap<Box<str>, GroupListing> = BTreeMap::new();

@@ -9,7 +9,7 @@ use crate::positions::{Command, Positions, SubscriptionName};
 use crate::replicated::is_alone;
 use crate::shard::Shard;
 use crate::state_group::{StateGroup, StateMachine};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
 use flumen_model::{Code, Error, Result, UnixMillis};
 use flumen_replication::Term;
@@ -23,7 +23,7 @@ const GRACE_PART: u64 = 7;
 /// Groups that are looked at before others have a turn on the core; sixteen positions count as one.
 const EXPIRE_SLICE: usize = 64;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Coordinates the groups from now on, whenever this node leads them.
     pub(crate) fn begin_groups(self: &Rc<Self>) {
         let Some(control) = self.control() else { return };
@@ -31,11 +31,11 @@ impl<H: Host> Shard<H> {
             self.take_over_groups(control, term);
         }
         let this = self.clone();
-        drop(self.host.spawn(async move { this.run_groups().await }));
+        drop(self.backend.spawn(async move { this.run_groups().await }));
     }
 
     /// Takes over the groups that are durable: their members go on.
-    fn take_over_groups(&self, control: &Control<H>, term: Term) {
+    fn take_over_groups(&self, control: &Control<B>, term: Term) {
         control.desk.close(&moved());
         let now = self.moment();
         control.positions.with(|positions| {
@@ -58,7 +58,7 @@ impl<H: Host> Shard<H> {
     async fn run_groups(self: Rc<Self>) {
         let Some(control) = self.control() else { return };
         let desk = &control.desk;
-        let began = self.host.now();
+        let began = self.backend.now();
         let mut expire_at = began.plus(EXPIRE_EVERY);
         while !self.closing.get() {
             let news = select2(desk.earlier.notified(), control.positions.turned.notified());
@@ -77,23 +77,23 @@ impl<H: Host> Shard<H> {
             self.expel_owners(control);
             self.carry_out(control);
             self.forget_deleted(control);
-            if expire_at <= self.host.now() {
-                expire_at = self.host.now().plus(EXPIRE_EVERY);
-                self.expire_groups(control, self.host.now().since(began)).await;
+            if expire_at <= self.backend.now() {
+                expire_at = self.backend.now().plus(EXPIRE_EVERY);
+                self.expire_groups(control, self.backend.now().since(began)).await;
             }
             let wake = desk.coordinator.borrow().next_wake();
             let until = wake.map_or(expire_at, |wake| wake.min(expire_at));
             desk.asleep_until.set(until);
-            if until <= self.host.now() {
+            if until <= self.backend.now() {
                 // Between two slices of pattern matching.
-                self.host.yield_now().await;
+                self.backend.yield_now().await;
             }
-            let _ = timeout(&self.host, until.since(self.host.now()), news).await;
+            let _ = timeout(&self.backend, until.since(self.backend.now()), news).await;
         }
     }
 
     /// Deletes positions in deleted topics, which another node may have deleted. One that is alone does that with the topic.
-    fn forget_deleted(&self, control: &Control<H>) {
+    fn forget_deleted(&self, control: &Control<B>) {
         if is_alone(&control.positions.log) {
             return;
         }
@@ -110,7 +110,7 @@ impl<H: Host> Shard<H> {
 
     /// Waits until it is sure that this node led a group when this was called: nobody else had acked anything newer by then. One
     /// entry serves all who wait; where nobody else can lead, none is needed.
-    pub(super) async fn confirm_leading<M: StateMachine>(&self, group: &StateGroup<H, M>) -> Result<()> {
+    pub(super) async fn confirm_leading<M: StateMachine>(&self, group: &StateGroup<B, M>) -> Result<()> {
         let (term, (last, _)) = (group.check_serving()?, group.reach());
         if is_alone(&group.log) {
             return Ok(());
@@ -136,7 +136,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Forgets groups that nobody has used for so long, and what groups have committed in topics that they read no more.
-    async fn expire_groups(&self, control: &Control<H>, uptime: Duration) {
+    async fn expire_groups(&self, control: &Control<B>, uptime: Duration) {
         let Some((now, retention_ms)) = self.offsets_expiry() else { return };
         // Nobody could use a group while its node was off, or lay in a backup.
         let unused_ms =
@@ -147,7 +147,7 @@ impl<H: Host> Shard<H> {
             looked += 1 + subscription.count() / 16;
             if looked >= EXPIRE_SLICE {
                 looked = 0;
-                self.host.yield_now().await;
+                self.backend.yield_now().await;
             }
             for command in self.expired(control, name, now, unused_ms) {
                 tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
@@ -160,7 +160,7 @@ impl<H: Host> Shard<H> {
     /// What is to be forgotten of a group as it is now.
     fn expired(
         &self,
-        control: &Control<H>,
+        control: &Control<B>,
         name: &SubscriptionName,
         now: UnixMillis,
         unused_ms: u64,

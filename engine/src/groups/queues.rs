@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::metadata::{Metadata, MetadataView, Topic};
 use crate::positions::{Position, Subscription};
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -19,10 +19,10 @@ pub(super) struct KnownQueues {
     ids: BTreeMap<Box<str>, TopicId>,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Throws the members out of a group when another queue takes the name that theirs had: they would go on behind offsets of
     /// the old one, and what they commit there would delete what nobody has read.
-    pub(super) fn expel_owners(self: &Rc<Self>, control: &Control<H>) {
+    pub(super) fn expel_owners(self: &Rc<Self>, control: &Control<B>) {
         let view = control.metadata.with(Metadata::view);
         let mut known = control.desk.queues.borrow_mut();
         if known.view.version() == view.version() {
@@ -81,7 +81,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     /// The queue that a group owns.
     fn queue_of(&self, group: &str) -> Option<Arc<Topic>> {
         let view = self.metadata.with(Metadata::view);

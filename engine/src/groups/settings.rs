@@ -4,14 +4,14 @@ use super::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named
 use crate::control::Control;
 use crate::positions::{Command, SubscriptionName, UpdateSettings};
 use crate::shard::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
 use flumen_model::{Code, Error, Result};
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     pub(super) async fn alter_group_settings(
         &self,
-        control: &Control<H>,
+        control: &Control<B>,
         request: AlterGroupSettings,
     ) -> Result<()> {
         check_named(&request.group)?;
@@ -29,7 +29,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
         let all = self.positions.with(|positions| positions.group_settings().clone());
         let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {

@@ -9,7 +9,7 @@ use crate::control::Control;
 use crate::positions::{Command, Generation, Positions, SetGeneration, Subscription, SubscriptionName};
 use crate::shard::Shard;
 use flumen_io::local::Notify;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::CONSUMER_HEARTBEAT_MS;
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
@@ -56,8 +56,8 @@ impl Drop for Changing<'_> {
     }
 }
 
-impl<H: Host> Shard<H> {
-    pub(super) async fn hear_sharer(&self, control: &Control<H>, ask: ShareHeartbeat) -> Result<Heard> {
+impl<B: IoBackend> Shard<B> {
+    pub(super) async fn hear_sharer(&self, control: &Control<B>, ask: ShareHeartbeat) -> Result<Heard> {
         let stored = match control.share_group(&ask.group) {
             None if ask.joins()? => {
                 let make =
@@ -67,12 +67,12 @@ impl<H: Host> Shard<H> {
             stored => stored.unwrap_or_default(),
         };
         let mut members = control.desk.shares.members.borrow_mut();
-        members.hear(self.host.now(), &ask, &stored, &self.view(), &Settings::of(&self.limits))
+        members.hear(self.backend.now(), &ask, &stored, &self.view(), &Settings::of(&self.limits))
     }
 
     pub(super) async fn alter_share_group(
         &self,
-        control: &Control<H>,
+        control: &Control<B>,
         ask: AlterShareGroup,
     ) -> Result<ShareGroup> {
         check_named(&ask.group)?;
@@ -100,7 +100,7 @@ impl<H: Host> Shard<H> {
     }
 }
 
-impl<H: Host> Control<H> {
+impl<B: IoBackend> Control<B> {
     fn share_group(&self, group: &str) -> Option<ShareGroup> {
         self.positions.with(|positions| ShareGroup::of(positions.subscription(group)?.generation()?))
     }

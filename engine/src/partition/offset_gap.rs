@@ -5,7 +5,7 @@
 //! any leader detects one by comparing its term with that of the last batch. Followers take the offsets from the batch itself.
 
 use super::{Partition, move_log_start_command};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_replication::{Driver, EntryKind, Term};
 
@@ -21,7 +21,7 @@ fn resume_offset(term: Term, last_batch_term: Term, end: Offset) -> Option<Offse
     })
 }
 
-impl<H: Host> Partition<H> {
+impl<B: IoBackend> Partition<B> {
     fn resume_offset(&self, term: Term) -> Option<Offset> {
         let state = self.log.state();
         let last_batch_term = state.epochs.last().map_or(Term(0), |(term, _)| *term);

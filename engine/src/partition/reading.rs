@@ -4,7 +4,7 @@ use super::Partition;
 use super::waiting::not_leader;
 use crate::replicated::{Role, is_alone};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use flumen_replication::Driver;
 
@@ -19,7 +19,7 @@ pub enum TailRead {
     OnDisk,
 }
 
-impl<H: Host> Partition<H> {
+impl<B: IoBackend> Partition<B> {
     /// Whether an offset can be read or waited for.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use super::{Machine, Partition};
 use crate::recent::Recent;
 use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::GroupLog;
 use flumen_model::node::limits::{Limits, MOVING_REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-impl<H: Host> Partition<H> {
+impl<B: IoBackend> Partition<B> {
     /// `min.insync.replicas`, capped as in Kafka at the assigned replicas, whether they vote or not and are online or not.
     pub(super) fn min_insync(&self) -> usize {
         let (configured, replicas) = (self.settings.borrow().replicas_min(), self.replicas.borrow());
@@ -72,8 +72,8 @@ impl<H: Host> Partition<H> {
     }
 }
 
-impl<H: Host> Replicated<H> for Partition<H> {
-    fn log(&self) -> &Rc<GroupLog<H>> {
+impl<B: IoBackend> Replicated<B> for Partition<B> {
+    fn log(&self) -> &Rc<GroupLog<B>> {
         &self.log
     }
 

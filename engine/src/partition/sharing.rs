@@ -10,7 +10,7 @@ use crate::producers::Producers;
 use crate::replicated::Role;
 use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, ReadBudget};
 use flumen_model::node::limits::SHARE_GROUPS_PER_PARTITION_MAX;
 use flumen_model::{Code, Error, Offset, Result};
@@ -95,7 +95,7 @@ impl AckSink for Told {
     }
 }
 
-impl<H: Host> Partition<H> {
+impl<B: IoBackend> Partition<B> {
     /// The state machine's bytes for a checkpoint; nothing when there is nothing to keep.
     pub(crate) fn machine_snapshot(&self) -> Bytes {
         let producers = self.producers.borrow();
@@ -208,11 +208,11 @@ impl<H: Host> Partition<H> {
     }
 
     /// Finds the log start in the segments. After a failed read the previous result stays, which overstates the queue's size.
-    pub(crate) async fn measure_deleted(&self, host: &H, budget: &ReadBudget) {
+    pub(crate) async fn measure_deleted(&self, backend: &B, budget: &ReadBudget) {
         let Some(segments) = self.log.segments().filter(|_| self.needs_measuring()) else { return };
         let previous = self.sharing.deleted.get();
         if let Some(deleted) =
-            Box::pin(segments.deleted_prefix(host, budget, self.log_start(), previous)).await
+            Box::pin(segments.deleted_prefix(backend, budget, self.log_start(), previous)).await
         {
             self.sharing.deleted.set(deleted);
         }

@@ -16,7 +16,7 @@ use crate::positions::Positions;
 use crate::state_group::StateGroup;
 use crate::table::GroupTable;
 use bytes::BytesMut;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::journal::ScanReport;
 use flumen_log::recovery::{self, RecoveredGroup, Replay, Traces};
@@ -126,11 +126,11 @@ impl Replay for Machines {
 }
 
 /// What a shard's directory holds, found without writing: for `check`.
-pub struct Inspected<H: Host> {
+pub struct Inspected<B: IoBackend> {
     /// The metadata, when it was shard 0.
     pub view: MetadataView,
     /// Every group, with its segments.
-    pub groups: Vec<Rc<GroupLog<H>>>,
+    pub groups: Vec<Rc<GroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
     pub unread: BTreeMap<GroupId, SegmentDamage>,
     /// What the journal's scan said.
@@ -143,34 +143,34 @@ pub struct Inspected<H: Host> {
 ///
 /// # Errors
 /// What makes the whole shard unreadable.
-pub async fn inspect<H: Host>(host: &H, spec: ShardLogSpec) -> Result<Inspected<H>> {
+pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<Inspected<B>> {
     let mut machines = Machines::new(&spec.limits);
-    let found = recovery::inspect(host, spec, &mut machines).await?;
+    let found = recovery::inspect(backend, spec, &mut machines).await?;
     let recovery::Inspected { groups, unread, traces, report } = found;
     Ok(Inspected { view: machines.metadata.view(), groups, unread, report, traces })
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Recovers the shard in its directory. Its groups are campaigning when this returns; the caller then runs
     /// the shard's tasks and lets it follow the metadata.
     ///
     /// # Errors
     /// What makes the whole shard unreadable. Damage in groups is none: they come back read-only.
-    pub async fn open(host: H, config: ShardConfig) -> Result<(Rc<Shard<H>>, ScanReport)> {
+    pub async fn open(backend: B, config: ShardConfig) -> Result<(Rc<Shard<B>>, ScanReport)> {
         let limits = config.log.limits.clone();
         let batch_bytes_max = batch_bytes_max(config.log.journal_file_bytes);
         let id = config.log.shard;
         let is_later = config.members.is_empty();
         let own = state_replica(config.node, is_later.then_some(config.log.directory_id));
         let mut machines = Machines::new(&limits);
-        let recovered = recovery::recover(&host, config.log, &mut machines).await?;
+        let recovered = recovery::recover(&backend, config.log, &mut machines).await?;
         let is_control = id.0 == 0;
         if config.members != [config.node] || recovered.log.is_member() {
             // A follower takes what its leader has taken. Versions that know no such batches refuse the directory anyway.
             recovered.log.journal().take_large();
         }
         let mut shard = Shard {
-            host,
+            backend,
             node: config.node,
             id,
             limits,
@@ -238,7 +238,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// A recovered partition. Its settings come with the first view.
-    fn adopt(&self, group: RecoveredGroup<H>, machines: &mut Machines) {
+    fn adopt(&self, group: RecoveredGroup<B>, machines: &mut Machines) {
         let id = group.log.group();
         let machine = machines.partitions.remove(&id);
         let machine = machine.unwrap_or_else(|| Machine::new(self.limits.producers_per_partition_max));
@@ -252,11 +252,11 @@ impl<H: Host> Shard<H> {
 
     fn control_of(
         &self,
-        mut found: BTreeMap<GroupId, RecoveredGroup<H>>,
+        mut found: BTreeMap<GroupId, RecoveredGroup<B>>,
         machines: Machines,
         own: ReplicaId,
         members: &[NodeId],
-    ) -> Control<H> {
+    ) -> Control<B> {
         let point = match members {
             [] => Point::default(),
             _ => birth_point(members.iter().map(|node| state_replica(*node, None)), 0),

@@ -5,7 +5,7 @@ use super::Shard;
 use super::room::Disk;
 use super::watch::{Place, Watch};
 use crate::replicated::Replicated;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::GroupLog;
 use flumen_model::{GroupId, NodeId};
@@ -59,7 +59,7 @@ struct Asks {
     again: u64,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Gives a group the time that it needs. `asks`: it shall lead first.
     pub(super) fn keep_time(&self, group: GroupId, asks: bool) {
         if !self.clocked.borrow_mut().insert(group) {
@@ -103,7 +103,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Something has happened in a group that rests.
-    pub(super) fn rouse(&self, replica: &dyn Replicated<H>) {
+    pub(super) fn rouse(&self, replica: &dyn Replicated<B>) {
         replica.rests().set(false);
         let timed = self.resting.borrow_mut().remove(&replica.log().group());
         let now = self.now_ticks();
@@ -124,7 +124,7 @@ impl<H: Host> Shard<H> {
     }
 
     pub(super) fn now_ticks(&self) -> u64 {
-        self.host.now().0 / TICK.as_nanos() as u64
+        self.backend.now().0 / TICK.as_nanos() as u64
     }
 
     /// Ticks for groups with replicas elsewhere. A shard without such sleeps.
@@ -139,7 +139,7 @@ impl<H: Host> Shard<H> {
                 (self.now_ticks(), self.timed.borrow().iter().map(|timed| timed.next_at).min());
             let pause =
                 TICK * next_at.map_or(CALM_TICKS, |at| at.saturating_sub(now).clamp(1, CALM_TICKS)) as u32;
-            let _ = timeout(&self.host, pause, self.timed_more.notified()).await;
+            let _ = timeout(&self.backend, pause, self.timed_more.notified()).await;
             self.tick();
             self.fill_some();
         }
@@ -186,7 +186,7 @@ impl<H: Host> Shard<H> {
     /// A replica that lacks records cannot serve, but may be the only one with the newest: then it brings them to the others, and
     /// one of these takes over. Without room it can serve what there is, and another one had better lead. With a disk that does
     /// nothing its vote never counts.
-    fn candidacy(&self, log: &GroupLog<H>, leaderless_ticks: u64) -> Candidacy {
+    fn candidacy(&self, log: &GroupLog<B>, leaderless_ticks: u64) -> Candidacy {
         let has_room = self.has_room() || log.group().is_state();
         // A newcomer has nothing, and does not know yet what it lacks.
         let has_begun = log.state().start.index > Index(0);
@@ -199,7 +199,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Gives a group its ticks. Says whether it needs more, and else has put it aside.
-    fn tick_one(&self, replica: &dyn Replicated<H>, timed: &mut Timed, now_ticks: u64) -> bool {
+    fn tick_one(&self, replica: &dyn Replicated<B>, timed: &mut Timed, now_ticks: u64) -> bool {
         let is_whole = replica.log().is_whole();
         if !is_whole {
             self.copies.lacks(replica.log().group());
@@ -243,7 +243,7 @@ impl<H: Host> Shard<H> {
     /// keeps the watch. Else it counts time.
     fn goes_on_resting(
         &self,
-        replica: &dyn Replicated<H>,
+        replica: &dyn Replicated<B>,
         driver: &mut Driver,
         may_rest: bool,
         timed: &mut Timed,
@@ -272,7 +272,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Whether all other members of a group that is led here are there, and this group need not be the one that looks.
-    fn is_watched(&self, replica: &dyn Replicated<H>, driver: &Driver, now_ticks: u64) -> bool {
+    fn is_watched(&self, replica: &dyn Replicated<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (group, watch): (_, &Watch) = (replica.log().group(), &self.watch);
         let look = |id: ReplicaId, place: Place| {
             if driver.answering().any(|answering| answering == id) {
@@ -289,7 +289,7 @@ impl<H: Host> Shard<H> {
 impl Timed {
     /// A late timer gives the driver at most [`CALM_TICKS`], so that a slow node starts no election. The rest of the elapsed time
     /// still counts against a leader's lease.
-    fn count_missed_ticks<H: Host>(&mut self, replica: &dyn Replicated<H>, now_ticks: u64) {
+    fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn Replicated<B>, now_ticks: u64) {
         let missed = (now_ticks - self.ticked_at).saturating_sub(CALM_TICKS);
         self.ticked_at += missed;
         if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| missed > 0) {
@@ -317,7 +317,7 @@ impl Timed {
 }
 
 /// Forgets the leader of a group if it is on that node, and says whose turn it is to stand for election: the first one's is 0.
-fn lose_leader<H: Host>(replica: &dyn Replicated<H>, node: NodeId) -> Option<u64> {
+fn lose_leader<B: IoBackend>(replica: &dyn Replicated<B>, node: NodeId) -> Option<u64> {
     let mut driver = replica.driver().borrow_mut();
     let driver = driver.as_mut().filter(|driver| !driver.is_leader())?;
     let leader: ReplicaId = driver.leader()?;

@@ -3,12 +3,12 @@
 
 use super::Shard;
 use crate::partition::Partition;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::{Code, Offset, Result};
 use std::rc::Rc;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The newest epoch up to `epoch` that has records, and where the next one begins; Kafka's `OffsetForLeaderEpoch`.
     /// `None` for an epoch that there was never a leader of. Where all records are of later epochs, it is the asked one
     /// with the first record.
@@ -17,7 +17,7 @@ impl<H: Host> Shard<H> {
     /// As [`Shard::read`].
     pub async fn epoch_end(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         epoch: u32,
     ) -> Result<Option<(u32, Offset)>> {
         let end = partition.readable_end()?;
@@ -49,7 +49,7 @@ impl<H: Host> Shard<H> {
     /// As [`Shard::read`].
     pub async fn epoch_at(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         offset: Offset,
     ) -> Result<Option<u32>> {
         if offset >= partition.readable_end()? {

@@ -7,7 +7,7 @@ use crate::metadata::{MetadataView, Move, Side};
 use crate::partition::Partition;
 use crate::replicated::{Records, Replicated};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::ReadBudget;
 use flumen_log::{Filling, GroupLog};
 use flumen_model::batch::Batches;
@@ -32,7 +32,7 @@ pub(super) enum Lane {
     Urgent,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Offsets of committed records that replicas here lack.
     pub fn records_missing(&self) -> u64 {
         let lacking = self.copies.lacking.borrow();
@@ -58,7 +58,7 @@ impl<H: Host> Shard<H> {
         let partition = self.partition(group)?;
         let end = reach(&partition.log, from, to)?;
         let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.host, budget, from, end, FILL_PIECE_BYTES).await;
+        let read = segments.read(&self.backend, budget, from, end, FILL_PIECE_BYTES).await;
         let runs = self.judge_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
@@ -98,13 +98,13 @@ impl<H: Host> Shard<H> {
         let Ok(partition) = self.partition(next) else { return };
         self.copies.filled[lane as usize].set((next, true));
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             if let Err(error) = this.fill(&partition).await {
                 tracing::warn!(group = next.0, %error, "missing records are still to come");
-                this.host.sleep(ASK_AGAIN).await;
+                this.backend.sleep(ASK_AGAIN).await;
                 // What had come and found no place.
                 let segments = partition.log.segments().expect("a partition has segments");
-                drop(segments.remove_orphans(&this.host).await);
+                drop(segments.remove_orphans(&this.backend).await);
                 // Nobody else looks at a group that rests.
                 this.copies.lacks(next);
             }
@@ -113,13 +113,13 @@ impl<H: Host> Shard<H> {
     }
 
     /// Has damaged records written again where they lie.
-    async fn mend(self: &Rc<Self>, partition: &Partition<H>) -> Result<()> {
+    async fn mend(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
         while let Some(range) = self.log.rotten(&partition.log).await?
             && !partition.closed.get()
             && !self.closing.get()
         {
-            let began = self.host.now();
+            let began = self.backend.now();
             let piece = async {
                 let Records { runs, end } = self.ask_others(partition, range, failures).await?;
                 self.log.rewrite(&partition.log, range, (&runs, end)).await?;
@@ -133,14 +133,14 @@ impl<H: Host> Shard<H> {
                 Err(error) if failures == FAILURES_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
-                    self.host.sleep(ASK_AGAIN).await;
+                    self.backend.sleep(ASK_AGAIN).await;
                 }
             }
         }
         Ok(())
     }
 
-    async fn fill(self: &Rc<Self>, partition: &Partition<H>) -> Result<()> {
+    async fn fill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         self.mend(partition).await?;
         let mut filling = self.log.begin_fill(&partition.log).await;
         // Whoever has answered is asked again: another one may be a newcomer too, or dead.
@@ -149,7 +149,7 @@ impl<H: Host> Shard<H> {
             && !partition.closed.get()
             && !self.closing.get()
         {
-            let began = self.host.now();
+            let began = self.backend.now();
             match self.fill_piece(partition, &mut filling, range, turn).await {
                 Ok(bytes) => {
                     failures = 0;
@@ -161,7 +161,7 @@ impl<H: Host> Shard<H> {
                 }
                 Err(_) => {
                     (failures, turn) = (failures + 1, turn + 1);
-                    self.host.sleep(ASK_AGAIN).await;
+                    self.backend.sleep(ASK_AGAIN).await;
                 }
             }
         }
@@ -175,8 +175,8 @@ impl<H: Host> Shard<H> {
 
     async fn fill_piece(
         self: &Rc<Self>,
-        partition: &Partition<H>,
-        filling: &mut Filling<H>,
+        partition: &Partition<B>,
+        filling: &mut Filling<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<usize> {
@@ -195,7 +195,7 @@ impl<H: Host> Shard<H> {
     /// Asks one of the other replicas for records, by turns.
     async fn ask_others(
         &self,
-        partition: &Partition<H>,
+        partition: &Partition<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<Records> {
@@ -211,11 +211,11 @@ impl<H: Host> Shard<H> {
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(nobody)?;
         let asked = sources.ok_or_else(nobody)?.records(at, partition.group(), range);
-        timeout(&self.host, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
+        timeout(&self.backend, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
     }
 
     /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.
-    async fn pause_behind(&self, partition: &Partition<H>, bytes: usize, began: Mono) {
+    async fn pause_behind(&self, partition: &Partition<B>, bytes: usize, began: Mono) {
         if blocks_partition(partition) {
             return;
         }
@@ -225,9 +225,9 @@ impl<H: Host> Shard<H> {
         while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
             let until =
                 self.throttle(partition.group()).map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
-            match until.since(self.host.now()) {
+            match until.since(self.backend.now()) {
                 Duration::ZERO => return,
-                left => self.host.sleep(left.min(ASK_AGAIN)).await,
+                left => self.backend.sleep(left.min(ASK_AGAIN)).await,
             }
         }
     }
@@ -246,12 +246,12 @@ impl<H: Host> Shard<H> {
 
 /// Whether a replica leads while it lacks records, which happens when no complete replica is left. Its partition is unavailable
 /// until the backfill ends, so no rate limit applies.
-pub(super) fn blocks_partition<H: Host>(replica: &dyn Replicated<H>) -> bool {
+pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn Replicated<B>) -> bool {
     replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
 }
 
 /// How far the records from an offset on are here without a gap that others may have filled.
-fn reach<H: Host>(log: &GroupLog<H>, from: Offset, to: Offset) -> Result<Offset> {
+fn reach<B: IoBackend>(log: &GroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
     let damaged = state.damaged.map(|damaged| damaged.from);

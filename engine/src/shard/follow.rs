@@ -7,7 +7,7 @@ use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Machine, Partition};
 use crate::replicated::is_alone;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_log::GroupLog;
 use flumen_log::recovery::Lost;
 use flumen_model::node::topic::TopicSettings;
@@ -34,7 +34,7 @@ pub(super) fn birth_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_b
 }
 
 /// Whether a partition's replica here has heard from its leader.
-fn is_led_elsewhere<H: Host>(partition: &Partition<H>) -> bool {
+fn is_led_elsewhere<B: IoBackend>(partition: &Partition<B>) -> bool {
     let driver = partition.driver.borrow();
     driver.as_ref().is_some_and(|driver| driver.leader().is_some_and(|leader| leader != driver.id()))
 }
@@ -61,7 +61,7 @@ impl Birth {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Takes over a new view: settings at once, groups of deleted topics closed, new groups made. When this returns they have
     /// leaders, unless too few nodes answer.
     ///
@@ -100,7 +100,7 @@ impl<H: Host> Shard<H> {
         }
         self.learn_times();
         // Recovered partitions too: until one leads in its own term, acked records may not be readable yet.
-        self.wait_led(&self.partitions(), self.host.now()).await
+        self.wait_led(&self.partitions(), self.backend.now()).await
     }
 
     /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
@@ -150,7 +150,7 @@ impl<H: Host> Shard<H> {
 
     /// Groups that the metadata do not place here and never deleted: a node that is alone has lost a part of its metadata. In a
     /// cluster a person may have brought back old ones; what is here may be the last copy.
-    fn keep_strangers(&self, strangers: &[Rc<Partition<H>>], is_cluster: bool) -> Result<()> {
+    fn keep_strangers(&self, strangers: &[Rc<Partition<B>>], is_cluster: bool) -> Result<()> {
         let Some(first) = strangers.first() else { return Ok(()) };
         if !is_cluster {
             let message = format!(
@@ -175,7 +175,7 @@ impl<H: Host> Shard<H> {
     /// Makes groups, a bounded number in flight, and waits until they are led.
     async fn create_all(&self, fresh: Vec<Birth>) -> Result<()> {
         const AT_ONCE: usize = 256;
-        let until = self.host.now().plus(LED_WITHIN);
+        let until = self.backend.now().plus(LED_WITHIN);
         for some in fresh.chunks(AT_ONCE) {
             while !self.admits(AT_ONCE * 1024) {
                 self.wait_room().await;
@@ -191,7 +191,7 @@ impl<H: Host> Shard<H> {
 
     /// Waits until this shard serves the groups that nobody else can lead, however long that takes, and until the others have a
     /// leader, but not beyond `until`.
-    async fn wait_led(&self, partitions: &[Rc<Partition<H>>], until: Mono) -> Result<()> {
+    async fn wait_led(&self, partitions: &[Rc<Partition<B>>], until: Mono) -> Result<()> {
         for partition in partitions {
             while !partition.is_serving() && partition.damaged().is_none() {
                 if self.closing.get() {
@@ -201,19 +201,19 @@ impl<H: Host> Shard<H> {
                     self.progress.notified().await;
                     continue;
                 }
-                let (led, left) = (is_led_elsewhere(partition), until.since(self.host.now()));
+                let (led, left) = (is_led_elsewhere(partition), until.since(self.backend.now()));
                 // In a newer view it may be deleted: then nobody will ever lead it.
                 let is_overtaken = self.inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
                 if led || left.is_zero() || is_overtaken {
                     break;
                 }
-                let _ = timeout(&self.host, left, self.progress.notified()).await;
+                let _ = timeout(&self.backend, left, self.progress.notified()).await;
             }
         }
         Ok(())
     }
 
-    fn create(&self, birth: &Birth) -> Rc<Partition<H>> {
+    fn create(&self, birth: &Birth) -> Rc<Partition<B>> {
         let Birth { group, topic, number, replica, .. } = *birth;
         let start = birth.start.clone();
         let (log, driver) = match birth.lost {
@@ -244,7 +244,7 @@ impl<H: Host> Shard<H> {
         number: PartitionNumber,
         replica: ReplicaId,
         start: Point,
-    ) -> (Rc<GroupLog<H>>, Driver) {
+    ) -> (Rc<GroupLog<B>>, Driver) {
         let log = self.log.create_group(group, topic, number, replica, start.clone());
         let restored = if start == Point::default() { Restored::joining() } else { Restored::birth(start) };
         (log, self.drive(group, replica, restored))
@@ -286,7 +286,7 @@ impl<H: Host> Shard<H> {
             return;
         }
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             for partition in untold.iter().filter(|partition| !partition.closed.get()) {
                 if let Err(error) = this.learn_times_of(partition).await {
                     tracing::warn!(group = partition.group().0, %error, "old records have no time until the next start");
@@ -295,13 +295,13 @@ impl<H: Host> Shard<H> {
         }));
     }
 
-    async fn learn_times_of(&self, partition: &Rc<Partition<H>>) -> Result<()> {
+    async fn learn_times_of(&self, partition: &Rc<Partition<B>>) -> Result<()> {
         let Some(segments) = partition.log.segments().filter(|_| !self.closing.get()) else { return Ok(()) };
-        segments.learn_times(&self.host, self.log.budget()).await?;
+        segments.learn_times(&self.backend, self.log.budget()).await?;
         self.log.checkpoint(&partition.log, self).await
     }
 
-    pub(super) fn let_go(&self, partition: &Partition<H>, why: &Error) {
+    pub(super) fn let_go(&self, partition: &Partition<B>, why: &Error) {
         self.partitions.borrow_mut().remove(&partition.group());
         self.log.remove_group(partition.group());
         self.copies.forget(partition.group());

@@ -2,7 +2,7 @@
 //! ones, from expiring.
 
 use super::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::GroupId;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::FUTURE_TIMESTAMP_MS;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Each shard logs at most one warning in this time.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Logs a warning if a batch that a client produces is stamped more than an hour ahead and its topic accepts that. The
     /// partition may be on any shard or node. `client` returns the client's id and address.
     pub fn warn_of_future_timestamp(
@@ -29,7 +29,7 @@ impl<H: Host> Shard<H> {
             return;
         }
         let (now, warned_at, view) =
-            (self.host.now(), &self.retention.future_timestamp_warned_at, self.view());
+            (self.backend.now(), &self.retention.future_timestamp_warned_at, self.view());
         if warned_at.get().is_some_and(|at| now.since(at) < WARN_EVERY) {
             return;
         }

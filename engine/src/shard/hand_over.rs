@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::partition::Partition;
 use crate::replicated::Replicated;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::segment::Rot;
 use flumen_model::GroupId;
@@ -15,7 +15,7 @@ const LONGEST: Duration = Duration::from_secs(2);
 /// A follower that was not up to date is asked again.
 const AGAIN: Duration = Duration::from_millis(100);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Has other nodes lead the groups that this shard leads, as far as they can. Returns when that is so, or took too long.
     pub async fn hand_over(&self) {
         let mut groups: Vec<GroupId> = self.partitions().iter().map(|partition| partition.group()).collect();
@@ -29,15 +29,15 @@ impl<H: Host> Shard<H> {
                     return;
                 }
                 self.flush();
-                self.host.sleep(AGAIN).await;
+                self.backend.sleep(AGAIN).await;
             }
         };
-        let _ = timeout(&self.host, LONGEST, leaving).await;
+        let _ = timeout(&self.backend, LONGEST, leaving).await;
     }
 
     /// Stored records are damaged here, and others have them. One of these leads from now on; this replica follows, and neither leads
     /// nor stands for election before it has them again, unless nobody else could for long.
-    pub(super) fn leave_to_others(&self, partition: &Partition<H>, rot: &Rot) {
+    pub(super) fn leave_to_others(&self, partition: &Partition<B>, rot: &Rot) {
         let (group, damage) = (partition.group(), &rot.damage);
         tracing::error!(group = group.0, from = rot.from.0, file = %damage.file.display(), position = damage.position,
             what = damage.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
@@ -50,7 +50,7 @@ impl<H: Host> Shard<H> {
 
     /// Asks the follower that is most up to date to lead; false when this replica does not lead, or nobody else can. Until one that
     /// lags has caught up the group takes nothing: that is for those in a hurry.
-    pub(super) fn offer(&self, replica: &dyn Replicated<H>, is_urgent: bool) -> bool {
+    pub(super) fn offer(&self, replica: &dyn Replicated<B>, is_urgent: bool) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
         let has_all = |id| driver.matched(id) >= Some(driver.commit());

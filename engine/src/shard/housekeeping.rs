@@ -3,7 +3,7 @@
 
 use super::Shard;
 use crate::replicated::is_alone;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::segment::Repaired;
 use flumen_log::{GroupLog, LogEvents};
 use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId};
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How often the free space is looked at.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Starts the shard's tasks. A failed write or flush goes to `failed`, once: nothing more is acked by this
     /// log, and the process must end.
     pub fn start(self: &Rc<Self>, failed: impl FnOnce(Error) + Clone + 'static) {
@@ -34,13 +34,13 @@ impl<H: Host> Shard<H> {
         });
         self.task(failed, |shard| async move { shard.log.clone().run_checkpointer(events).await });
         let shard = self.clone();
-        drop(self.host.spawn(async move { shard.watch_space().await }));
+        drop(self.backend.spawn(async move { shard.watch_space().await }));
         let shard = self.clone();
-        drop(self.host.spawn(async move { shard.run_retention().await }));
+        drop(self.backend.spawn(async move { shard.run_retention().await }));
         let shard = self.clone();
-        drop(self.host.spawn(async move { shard.run_clock().await }));
+        drop(self.backend.spawn(async move { shard.run_clock().await }));
         let shard = self.clone();
-        drop(self.host.spawn(async move { shard.run_sharing().await }));
+        drop(self.backend.spawn(async move { shard.run_sharing().await }));
     }
 
     fn task<F>(self: &Rc<Self>, failed: impl FnOnce(Error) + 'static, make: impl FnOnce(Rc<Self>) -> F)
@@ -48,7 +48,7 @@ impl<H: Host> Shard<H> {
         F: Future<Output = Result<()>> + 'static,
     {
         let work = make(self.clone());
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             if let Err(error) = work.await {
                 failed(error);
             }
@@ -69,7 +69,7 @@ impl<H: Host> Shard<H> {
                 Ok(free) if was_blind => tracing::info!(free, "the free space is watched again"),
                 _ => {}
             }
-            self.host.sleep(SPACE_EVERY).await;
+            self.backend.sleep(SPACE_EVERY).await;
         }
     }
 
@@ -106,25 +106,25 @@ impl<H: Host> Shard<H> {
         }
         for partition in self.partitions() {
             if let Some(segments) = partition.log.segments().filter(|_| !partition.closed.get()) {
-                segments.trim(&self.host, partition.log_start()).await?;
-                segments.remove_orphans(&self.host).await?;
+                segments.trim(&self.backend, partition.log_start()).await?;
+                segments.remove_orphans(&self.backend).await?;
                 if let Some(index) = segments.last_referred() {
                     self.clean_up_behind(&partition.log, index);
                 }
             }
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         Ok(())
     }
 
     /// The same once more for a partition whose files the journal refers to, when a checkpoint of this index has ended that.
-    fn clean_up_behind(&self, group: &Rc<GroupLog<H>>, index: u64) {
-        let (host, log, group) = (self.host.clone(), self.log.clone(), group.clone());
-        drop(self.host.spawn(async move {
+    fn clean_up_behind(&self, group: &Rc<GroupLog<B>>, index: u64) {
+        let (backend, log, group) = (self.backend.clone(), self.log.clone(), group.clone());
+        drop(self.backend.spawn(async move {
             let segments = group.segments().expect("only records are referred to");
             if log.checkpointed_up_to(&group, index).await
                 && let Err(error) =
-                    log.trim(&group, group.log_start()).await.and(segments.remove_orphans(&host).await)
+                    log.trim(&group, group.log_start()).await.and(segments.remove_orphans(&backend).await)
             {
                 tracing::warn!(%error, "left-over files stay until the next start");
             }
@@ -156,7 +156,7 @@ impl<H: Host> Shard<H> {
             return Err(Error::new(Code::InvalidRequest, message));
         }
         let repaired = match log.segments() {
-            Some(segments) => segments.repair(&self.host, self.log.budget(), log.log_start()).await?,
+            Some(segments) => segments.repair(&self.backend, self.log.budget(), log.log_start()).await?,
             None => Repaired::default(),
         };
         let damaged = log.damaged();

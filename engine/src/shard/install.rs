@@ -6,7 +6,7 @@ use crate::control::Control;
 use crate::replicated::{Replicated, Sources};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_log::{GroupLog, GroupState, Image, LogEvents};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
@@ -88,7 +88,7 @@ impl Copies {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Where replicas here ask for what they lack; before, one that lacks much stays behind.
     pub fn connect_sources(&self, sources: Rc<dyn Sources>) {
         *self.copies.sources.borrow_mut() = Some(sources);
@@ -124,7 +124,7 @@ impl<H: Host> Shard<H> {
                 let mut whole = BytesMut::with_capacity(machine.bytes);
                 for piece in machine.pieces {
                     whole.extend_from_slice(&piece);
-                    self.host.yield_now().await;
+                    self.backend.yield_now().await;
                 }
                 whole.freeze()
             }
@@ -143,7 +143,7 @@ impl<H: Host> Shard<H> {
         }
         self.copies.installs.borrow_mut().insert(group, Install::Asks);
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             if let Err(error) = this.install_from(place, &*sources, group, sign).await {
                 // The leader says so again.
                 tracing::warn!(group = group.0, %error, "a replica stays behind for now");
@@ -162,7 +162,7 @@ impl<H: Host> Shard<H> {
         group: GroupId,
         sign: Message,
     ) -> Result<()> {
-        let image = timeout(&self.host, ANSWER_WITHIN, sources.image(place, group)).await;
+        let image = timeout(&self.backend, ANSWER_WITHIN, sources.image(place, group)).await;
         let image = image.map_err(|_| Error::new(Code::NotReady, "the leader does not answer"))??;
         let bytes = image.len();
         let state = GroupState::decode(image, group)?;
@@ -179,10 +179,10 @@ impl<H: Host> Shard<H> {
     /// Gives the point to the driver. Nothing comes back when the log reaches there already, or somebody else leads.
     fn step_point(
         &self,
-        replica: &dyn Replicated<H>,
+        replica: &dyn Replicated<B>,
         sign: Message,
         state: &GroupState,
-    ) -> Result<Option<(Rc<GroupLog<H>>, Ready)>> {
+    ) -> Result<Option<(Rc<GroupLog<B>>, Ready)>> {
         let log = replica.log();
         if (log.state().topic, log.state().partition) != (state.topic, state.partition) {
             return Err(Error::new(Code::Corrupt, "the leader gave the state of another partition"));
@@ -210,7 +210,7 @@ impl<H: Host> Shard<H> {
 
     async fn write_point(
         self: &Rc<Self>,
-        log: &Rc<GroupLog<H>>,
+        log: &Rc<GroupLog<B>>,
         ready: Ready,
         state: GroupState,
     ) -> Result<()> {
@@ -220,7 +220,7 @@ impl<H: Host> Shard<H> {
         {
             // The driver waits for this one write, and for nothing else.
             tracing::error!(group = group.0, %error, "a replica cannot begin anew yet");
-            self.host.sleep(WRITE_AGAIN).await;
+            self.backend.sleep(WRITE_AGAIN).await;
             if self.closing.get() {
                 return Err(error);
             }
@@ -235,7 +235,7 @@ impl<H: Host> Shard<H> {
 
     /// Whether what is durable of a group may be applied; not while its log begins anew. When that is durable its state machine
     /// begins anew too.
-    pub(super) fn may_apply(&self, replica: &dyn Replicated<H>, number: Option<u64>) -> bool {
+    pub(super) fn may_apply(&self, replica: &dyn Replicated<B>, number: Option<u64>) -> bool {
         if self.copies.installs.borrow().is_empty() {
             return true;
         }

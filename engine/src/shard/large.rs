@@ -3,14 +3,14 @@
 
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::partition::Partition;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BLOCK_BYTES, JOURNAL_FILES, ORDINARY_BATCH_BYTES_MAX,
 };
 use flumen_model::{Code, Error, GroupId, Result};
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Has the directory take on large batches, once its topic wants one of this size. A failure is told when the batch is
     /// refused.
     pub(super) async fn take_on_large(&self, group: GroupId, bytes: usize) {
@@ -22,14 +22,14 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    fn lacks_format(&self, partition: &Partition<H>, bytes: usize) -> bool {
+    fn lacks_format(&self, partition: &Partition<B>, bytes: usize) -> bool {
         bytes > ORDINARY_BATCH_BYTES_MAX
             && !self.log.journal().takes_large()
             && bytes <= partition.settings().batch_bytes_max(&self.limits)
     }
 
     /// Refuses a batch that the directory cannot take, whatever its topic says.
-    pub(super) fn check_size(&self, partition: &Partition<H>, bytes: usize) -> Result<()> {
+    pub(super) fn check_size(&self, partition: &Partition<B>, bytes: usize) -> Result<()> {
         if bytes > BATCH_BYTES_HARD_MAX {
             let message = format!(
                 "a batch of {bytes} bytes is over {BATCH_BYTES_HARD_MAX}, and no topic takes larger ones: send smaller batches"

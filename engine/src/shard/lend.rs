@@ -5,7 +5,7 @@ use crate::partition::{Partition, no_share};
 use crate::shares::{Command, Counts, Holder, Lent, Member, Rules, Share, Start, Terms, Verdict};
 use bytes::Bytes;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::SHARE_WINDOW_RECORDS;
 use flumen_model::{Code, Error, Offset, Result};
@@ -51,12 +51,12 @@ pub enum Taken {
     Nothing(Option<Mono>),
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The share group that owns a queue: it has the queue's name.
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] of a topic that is no queue.
-    pub fn owner_of(&self, partition: &Partition<H>) -> Result<Share> {
+    pub fn owner_of(&self, partition: &Partition<B>) -> Result<Share> {
         let view = self.view();
         let gone = || Error::new(Code::UnknownTopic, "the topic was deleted");
         let name = view.topic_by_id(partition.topic()).ok_or_else(gone)?.name.as_str();
@@ -70,13 +70,13 @@ impl<H: Host> Shard<H> {
         Ok(Share { name: name.into(), terms: Terms { lock_ms, ..Terms::default() } })
     }
 
-    fn is_owner(&self, partition: &Partition<H>, share: &str) -> bool {
+    fn is_owner(&self, partition: &Partition<B>, share: &str) -> bool {
         partition.settings().is_queue()
             && self.view.borrow().topic(share).is_some_and(|topic| topic.id == partition.topic())
     }
 
     /// Whether a share group has begun to read a partition.
-    pub fn has_share(&self, partition: &Partition<H>, share: &str) -> bool {
+    pub fn has_share(&self, partition: &Partition<B>, share: &str) -> bool {
         partition.has_share(share, self.is_owner(partition, share))
     }
 
@@ -84,7 +84,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// As [`Shard::read`]; [`Code::LimitReached`] when too many others read it.
-    pub async fn open_share(self: &Rc<Self>, partition: &Rc<Partition<H>>, share: &Share) -> Result<()> {
+    pub async fn open_share(self: &Rc<Self>, partition: &Rc<Partition<B>>, share: &Share) -> Result<()> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
@@ -108,7 +108,7 @@ impl<H: Host> Shard<H> {
     /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
     pub async fn wait_to_settle(&self) {
         while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
-            let _ = timeout(&self.host, LOOK_EVERY, self.wait_room()).await;
+            let _ = timeout(&self.backend, LOOK_EVERY, self.wait_room()).await;
         }
     }
 
@@ -119,7 +119,7 @@ impl<H: Host> Shard<H> {
     /// As [`Shard::open_share`]; [`Code::InvalidRequest`] for an owner that shall go forward.
     pub async fn reset_share(
         &self,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         share: &str,
         start: Option<Offset>,
     ) -> Result<()> {
@@ -146,7 +146,7 @@ impl<H: Host> Shard<H> {
     /// As [`Shard::open_share`].
     pub async fn take(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         share: &Share,
         holder: Holder,
         appetite: Appetite,
@@ -208,12 +208,12 @@ impl<H: Host> Shard<H> {
                 self.tended.add(partition.group());
                 return Ok(Taken::Records(lent, records));
             }
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
     }
 
     /// Settles offsets that have no record, as after `repair --accept-loss`: no worker could acknowledge them.
-    async fn settle_gap(&self, partition: &Rc<Partition<H>>, share: &str, gap: Range<Offset>) -> Result<()> {
+    async fn settle_gap(&self, partition: &Rc<Partition<B>>, share: &str, gap: Range<Offset>) -> Result<()> {
         self.wait_to_settle().await;
         let fates = partition
             .with_lending(share, self.delivery_time(), |lending, wanted, _| lending.skip_gap(gap, wanted))?;
@@ -227,7 +227,7 @@ impl<H: Host> Shard<H> {
     /// [`Code::NotLent`], and as for a read where another one leads.
     pub fn check_held(
         &self,
-        partition: &Partition<H>,
+        partition: &Partition<B>,
         share: &str,
         member: Member,
         spoken: &[(Range<Offset>, Verdict)],
@@ -245,7 +245,7 @@ impl<H: Host> Shard<H> {
     /// [`Code::NotLent`] when others have some of them by now, and what a produce would answer.
     pub async fn settle_lent(
         &self,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         share: &str,
         member: Member,
         spoken: &[(Range<Offset>, Verdict)],
@@ -267,7 +267,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// As [`Shard::settle_lent`].
-    pub async fn leave_queue(&self, partition: &Rc<Partition<H>>, line: u64) -> Result<()> {
+    pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, line: u64) -> Result<()> {
         for share in partition.share_names() {
             if let Some(taker) = self.give_up(partition, &share, Some(line))? {
                 self.commit_of(partition, taker).await?;
@@ -281,7 +281,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// As for a read where another one leads.
-    pub fn share_counts(&self, partition: &Partition<H>, share: &str) -> Result<Option<(Counts, Offset)>> {
+    pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
         let start = partition.log_start();
         let counts = partition.with_lending(share, self.delivery_time(), |lending, wanted, rules| {
             (lending.counts(wanted, rules), wanted.start.max(start))

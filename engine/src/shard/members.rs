@@ -7,7 +7,7 @@
 use super::Shard;
 use crate::metadata::{MetadataView, Node, NodeState, Replica};
 use crate::replicated::{Answer, Replicated, Role};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::GroupId;
 use flumen_replication::{Driver, Index, ReplicaId, Term};
@@ -80,18 +80,18 @@ impl Way {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Does what the head of this file says, until the shard ends. For nodes of a cluster. `newest_version` asks the controller for
     /// [`Shard::newest_version`].
     pub async fn run_members(self: Rc<Self>, newest_version: impl Fn() -> Answer<u64>) {
         while !self.closing.get() {
             self.find_ways().await;
             if self.ways.borrow().is_empty() {
-                self.host.sleep(LOOK_EVERY).await;
+                self.backend.sleep(LOOK_EVERY).await;
                 continue;
             }
             if self.ways.borrow().values().any(|way| way.version_min.is_none())
-                && let Ok(Ok(version)) = timeout(&self.host, ANSWER_WITHIN, newest_version()).await
+                && let Ok(Ok(version)) = timeout(&self.backend, ANSWER_WITHIN, newest_version()).await
             {
                 self.ways
                     .borrow_mut()
@@ -103,14 +103,14 @@ impl<H: Host> Shard<H> {
                     .borrow_mut()
                     .retain(|group, way| self.with_group(*group, |one| self.step(one, way)) == Some(true));
                 self.flush();
-                self.host.sleep(LOOK_EVERY / STEPS).await;
+                self.backend.sleep(LOOK_EVERY / STEPS).await;
             }
         }
     }
 
     async fn find_ways(&self) {
         for some in self.partitions().chunks(AT_ONCE) {
-            let now = self.host.now();
+            let now = self.backend.now();
             for partition in some.iter().filter(|partition| !partition.closed.get()) {
                 partition.load.look(now);
                 if partition.log.has_holes() {
@@ -119,7 +119,7 @@ impl<H: Host> Shard<H> {
                 }
                 self.find_way(&**partition);
             }
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         if let Some(control) = self.control() {
             self.find_way(&control.metadata);
@@ -127,7 +127,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    fn find_way(&self, replica: &dyn Replicated<H>) {
+    fn find_way(&self, replica: &dyn Replicated<B>) {
         let (driver, group) = (replica.driver().borrow(), replica.log().group());
         if let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader())
             && Aim::of(&self.view.borrow(), group).is_some_and(|aim| !aim.is_over(driver))
@@ -141,7 +141,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Makes the next step, if there is one now. Says whether there may be more.
-    fn step(&self, replica: &dyn Replicated<H>, way: &mut Way) -> bool {
+    fn step(&self, replica: &dyn Replicated<B>, way: &mut Way) -> bool {
         let (mut driver, view) = (replica.driver().borrow_mut(), self.view.borrow());
         let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == way.term);
         let Some((driver, aim)) = leading.zip(Aim::of(&view, replica.log().group())) else { return false };
@@ -178,14 +178,14 @@ impl<H: Host> Shard<H> {
                 }
                 Some(_) => {}
             }
-            self.host.sleep(LOOK_EVERY).await;
+            self.backend.sleep(LOOK_EVERY).await;
         }
     }
 
     /// A group whose replica here does not count yet in place of the lost one.
     fn unfilled(&self) -> Option<GroupId> {
         let view = self.view();
-        let counts = |replica: &dyn Replicated<H>| {
+        let counts = |replica: &dyn Replicated<B>| {
             // Whoever is damaged again is another story.
             let (driver, aim) = (replica.driver().borrow(), Aim::of(&view, replica.log().group()));
             let Some((driver, aim)) = driver.as_ref().zip(aim) else { return true };

@@ -2,13 +2,13 @@
 //! of it kept.
 
 use super::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::UNPACKED_BYTES_MAX;
 use flumen_model::records::{TimeWalk, Timed};
 use flumen_model::{Offset, UnixMillis};
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The first record of a time, from `from` on, if there is one. What nobody can unpack, or not in reasonable time,
     /// answers as a whole: producers' batches are stored as they come.
     pub(super) async fn time_in_packed(
@@ -25,7 +25,7 @@ impl<H: Host> Shard<H> {
                     return Some((offset, timestamp));
                 }
                 Ok(Timed::Record(..)) => {}
-                Ok(Timed::Piece) => self.host.yield_now().await,
+                Ok(Timed::Piece) => self.backend.yield_now().await,
                 Ok(Timed::End) => return None,
                 Err(_) => return whole,
             }

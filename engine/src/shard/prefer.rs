@@ -4,7 +4,7 @@
 use super::Shard;
 use crate::metadata::NodeState;
 use crate::partition::Partition;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Result};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,12 +18,12 @@ const ASKS: usize = 40;
 /// So many go at once: each costs its clients a moment.
 const AT_ONCE: usize = 32;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Hands partitions over to the replicas that shall lead them, until the shard ends. For nodes of a cluster.
     pub async fn run_preferred(self: Rc<Self>) {
         let mut ready = BTreeSet::new();
         while !self.closing.get() {
-            self.host.sleep(LOOK_EVERY).await;
+            self.backend.sleep(LOOK_EVERY).await;
             let now: BTreeSet<GroupId> =
                 self.partitions().iter().filter(|one| self.could_go(one)).map(|one| one.group()).collect();
             let leaving: Vec<GroupId> = now.intersection(&ready).take(AT_ONCE).copied().collect();
@@ -47,7 +47,7 @@ impl<H: Host> Shard<H> {
             }
             open.iter().filter(|one| self.could_go(one)).for_each(|one| self.send_home(one.group()));
             self.flush();
-            self.host.sleep(ASK_EVERY).await;
+            self.backend.sleep(ASK_EVERY).await;
         }
         let refused = || {
             Error::new(
@@ -82,7 +82,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Whether the partition is led here, and the replica that shall lead it is there and has everything.
-    fn could_go(&self, partition: &Partition<H>) -> bool {
+    fn could_go(&self, partition: &Partition<B>) -> bool {
         let view = self.view.borrow();
         let Some((_, placed)) = view.partition(partition.group()) else { return false };
         let first = &placed.replicas[0];

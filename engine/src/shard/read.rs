@@ -6,7 +6,7 @@ use super::Shard;
 use crate::partition::{Partition, TailRead};
 use crate::replicated::is_alone;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Compression};
 use flumen_model::records::Records;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
@@ -29,7 +29,7 @@ pub struct TimeFound {
     pub timestamp: UnixMillis,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Whole batches from the one that holds `from`, at most `bytes_max` but at least one; none at the end.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl<H: Host> Shard<H> {
     /// Then the partition is marked before this returns. [`Code::ReadFailed`] when the device failed this once.
     pub async fn read(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         from: Offset,
         bytes_max: usize,
     ) -> Result<Vec<Bytes>> {
@@ -63,7 +63,7 @@ impl<H: Host> Shard<H> {
     /// As [`Shard::read`].
     pub async fn read_stored(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         from: Offset,
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
@@ -72,7 +72,8 @@ impl<H: Host> Shard<H> {
         let mut first = partition.begins(from);
         let read = loop {
             let end = partition.high_watermark();
-            let read = segments.read_each(&self.host, self.log.budget(), first, end, bytes_max, sink).await;
+            let read =
+                segments.read_each(&self.backend, self.log.budget(), first, end, bytes_max, sink).await;
             let is_gone = matches!(&read, Err(error) if error.code == Code::OffsetOutOfRange);
             // A queue's records were taken meanwhile: what is left comes next.
             if !is_gone || partition.begins(from) <= first {
@@ -89,7 +90,7 @@ impl<H: Host> Shard<H> {
     /// the first offset that cannot be served, which a checkpoint remembers, or it is left to others; else the read alone failed.
     pub(super) async fn judge_read<T>(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         read: Result<T>,
     ) -> Result<T> {
         match read {
@@ -110,12 +111,12 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    async fn mark_rot(self: &Rc<Self>, partition: &Rc<Partition<H>>) {
+    async fn mark_rot(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         let (shard, partition) = (self.clone(), partition.clone());
         // A task of its own: a reader that goes away must not leave this half done.
-        let marked = self.host.spawn(async move {
+        let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
-            let rot = segments.find_rot(&shard.host, shard.log.budget(), partition.log_start()).await;
+            let rot = segments.find_rot(&shard.backend, shard.log.budget(), partition.log_start()).await;
             let Some(rot) = rot.filter(|_| !partition.closed.get()) else { return };
             if !is_alone(&partition.log) {
                 return shard.leave_to_others(&partition, &rot);
@@ -125,13 +126,13 @@ impl<H: Host> Shard<H> {
                 position = damage.position, what = damage.what,
                 "acked records are damaged: the partition is read-only up to them");
             if partition.note_rot(rot.from) {
-                drop(shard.host.spawn(shard.clone().remember_rot(partition)));
+                drop(shard.backend.spawn(shard.clone().remember_rot(partition)));
             }
         });
         marked.await;
     }
 
-    async fn remember_rot(self: Rc<Self>, partition: Rc<Partition<H>>) {
+    async fn remember_rot(self: Rc<Self>, partition: Rc<Partition<B>>) {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
             // The spreader meets the same disk and ends the process if it must; the next read finds the damage again.
             tracing::error!(group = partition.group().0, %error, "damage is not remembered over a restart");
@@ -144,7 +145,7 @@ impl<H: Host> Shard<H> {
     /// [`Code::InvalidRequest`] for an unknown special time, or what the read of an index says.
     pub async fn offset_for_time(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         time: i64,
     ) -> Result<TimeFound> {
         let (none, end) = (UnixMillis(-1), partition.readable_end()?);
@@ -161,7 +162,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    async fn search_time(self: &Rc<Self>, partition: &Rc<Partition<H>>, time: i64) -> Result<TimeFound> {
+    async fn search_time(self: &Rc<Self>, partition: &Rc<Partition<B>>, time: i64) -> Result<TimeFound> {
         let nothing = TimeFound { offset: None, timestamp: UnixMillis(-1) };
         let Some(segments) = partition.log.segments() else { return Ok(nothing) };
         let time = match time {
@@ -173,7 +174,7 @@ impl<H: Host> Shard<H> {
         };
         let mut from = partition.log_start();
         loop {
-            let found = segments.offset_for_time(&self.host, self.log.budget(), from, time).await;
+            let found = segments.offset_for_time(&self.backend, self.log.budget(), from, time).await;
             let found = self.judge_read(partition, found).await?;
             // The log start may have moved meanwhile.
             let found = found.map(|(offset, _)| offset.max(partition.log_start()));
@@ -197,7 +198,7 @@ impl<H: Host> Shard<H> {
     /// log start may be older. A stamped batch answers as a whole: its records have one time.
     async fn record_of_time(
         self: &Rc<Self>,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         offset: Offset,
         time: UnixMillis,
     ) -> Result<ControlFlow<TimeFound, Offset>> {

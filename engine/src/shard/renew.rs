@@ -3,7 +3,7 @@
 
 use super::Shard;
 use crate::metadata::Command;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const STEPS_DOWN_WITHIN: Duration = Duration::from_secs(4);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Wishes for a new replica in the place of each that the start has found damaged, as soon as the others have a leader.
     pub(crate) async fn renew_damaged(self: Rc<Self>, wish: impl Fn(Command)) {
         let mut damaged = self.partitions();
@@ -20,12 +20,12 @@ impl<H: Host> Shard<H> {
         if damaged.is_empty() {
             return;
         }
-        self.host.sleep(STEPS_DOWN_WITHIN).await;
+        self.backend.sleep(STEPS_DOWN_WITHIN).await;
         let features = Feature::RenewedReplicas as u64;
         wish(Command::FinalizeFeatures { features });
         while !damaged.is_empty() && !self.closing.get() {
             self.copies.led_elsewhere.take();
-            self.host.sleep(LOOK_EVERY).await;
+            self.backend.sleep(LOOK_EVERY).await;
             let (led, is_known) = (self.copies.led_elsewhere.take(), self.view().features() & features != 0);
             damaged.retain(|one| !one.closed.get());
             for partition in damaged.extract_if(.., |one| is_known && led.contains(&one.group())) {

@@ -7,13 +7,13 @@ use crate::leadership::Leadership;
 use crate::partition::log_start_of;
 use crate::replicated::{Peers, Replicated, Role, is_alone};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::GroupLog;
 use flumen_model::{GroupId, NodeId, Offset, ShardId};
 use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
 use std::rc::Rc;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Where messages for replicas on other nodes and shards go; before, they are lost.
     pub fn connect_peers(&self, peers: Rc<dyn Peers>) {
         *self.peers.borrow_mut() = Some(peers);
@@ -115,7 +115,7 @@ impl<H: Host> Shard<H> {
     pub(super) fn with_group<T>(
         &self,
         group: GroupId,
-        look: impl FnOnce(&dyn Replicated<H>) -> T,
+        look: impl FnOnce(&dyn Replicated<B>) -> T,
     ) -> Option<T> {
         match (group, &self.control) {
             (GroupId::METADATA, Some(control)) => Some(look(&control.metadata)),
@@ -128,13 +128,13 @@ impl<H: Host> Shard<H> {
     }
 
     /// Has the next flush look at a group.
-    pub(crate) fn mark(&self, replica: &dyn Replicated<H>) {
+    pub(crate) fn mark(&self, replica: &dyn Replicated<B>) {
         if !replica.dirty().replace(true) {
             self.dirty.borrow_mut().push(replica.log().group());
         }
     }
 
-    pub(super) fn write_ready(&self, replica: &dyn Replicated<H>) {
+    pub(super) fn write_ready(&self, replica: &dyn Replicated<B>) {
         // With others, an answer of theirs may have committed something that is durable here already.
         if !is_alone(replica.log()) {
             self.advance(replica, None);
@@ -144,7 +144,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    pub(super) fn hand_out(&self, replica: &dyn Replicated<H>, ready: Ready) {
+    pub(super) fn hand_out(&self, replica: &dyn Replicated<B>, ready: Ready) {
         if !ready.write.is_empty() {
             replica.appending(&ready.write.entries);
             self.log.write(replica.log(), ready.number, &ready.write);
@@ -154,7 +154,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    pub(super) fn take_readys(&self, replica: &dyn Replicated<H>, driver: &mut Driver) {
+    pub(super) fn take_readys(&self, replica: &dyn Replicated<B>, driver: &mut Driver) {
         if replica.rests().get() && !driver.is_resting() {
             self.rouse(replica);
         }
@@ -178,7 +178,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    pub(super) fn send(&self, replica: &dyn Replicated<H>, messages: Vec<Message>) {
+    pub(super) fn send(&self, replica: &dyn Replicated<B>, messages: Vec<Message>) {
         let peers = self.peers.borrow();
         let Some(peers) = &*peers else { return };
         for message in messages {
@@ -190,7 +190,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// A Ready is durable (or none is meant): what is committed is applied.
-    pub(super) fn advance(&self, replica: &dyn Replicated<H>, number: Option<u64>) {
+    pub(super) fn advance(&self, replica: &dyn Replicated<B>, number: Option<u64>) {
         if !self.may_apply(replica, number) {
             return;
         }
@@ -238,7 +238,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Leadership may have come or gone: the group looks what that means for its clients, and others are told.
-    pub(super) fn settle(&self, replica: &dyn Replicated<H>, has_committed: bool) {
+    pub(super) fn settle(&self, replica: &dyn Replicated<B>, has_committed: bool) {
         let (role, leader) = {
             let driver = replica.driver().borrow();
             let state = replica.log().state();
@@ -258,7 +258,7 @@ impl<H: Host> Shard<H> {
         }
     }
 
-    fn tell(&self, replica: &dyn Replicated<H>, (leader, term): (ReplicaId, Term)) {
+    fn tell(&self, replica: &dyn Replicated<B>, (leader, term): (ReplicaId, Term)) {
         let (group, own) = (replica.log().group(), replica.log().state().replica);
         let place = match leader {
             ReplicaId::NONE => None,
@@ -280,10 +280,10 @@ impl<H: Host> Shard<H> {
     }
 
     /// Lets go of stored records below a log start that has moved, in the background.
-    pub(super) fn log_start_moved(&self, moved: &Rc<GroupLog<H>>, to: Offset) {
+    pub(super) fn log_start_moved(&self, moved: &Rc<GroupLog<B>>, to: Offset) {
         let (log, moved) = (self.log.clone(), moved.clone());
         // Nobody waits: what a crash leaves over is found and deleted at the next start.
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {
                 tracing::warn!(group = moved.group().0, %error, "trimmed segments are not deleted yet");
             }

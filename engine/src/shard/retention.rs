@@ -5,7 +5,7 @@ use super::Shard;
 use crate::metadata::Topic;
 use crate::partition::{Partition, move_log_start_command};
 use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
 use flumen_model::{GroupId, Offset, TopicId, UnixMillis};
@@ -81,7 +81,7 @@ struct Pass {
     lowered: BTreeMap<TopicId, (u64, Retention)>,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Replaces the policy. Until the first call, only a topic's own `retention.bytes` deletes records.
     pub fn set_retention_policy(&self, policy: RetentionPolicy) {
         *self.retention.policy.borrow_mut() = Rc::new(policy);
@@ -94,17 +94,17 @@ impl<H: Host> Shard<H> {
 
     /// The time to store with records and committed offsets; see [`ClusterTime::for_timestamps`].
     pub fn timestamp(&self) -> UnixMillis {
-        let local = UnixMillis(self.host.wall_ms());
+        let local = UnixMillis(self.backend.wall_ms());
         match self.retention.policy.borrow().time {
-            time @ ClusterTime::Majority(_) => time.for_timestamps(self.host.now(), local),
+            time @ ClusterTime::Majority(_) => time.for_timestamps(self.backend.now(), local),
             ClusterTime::Local | ClusterTime::Unknown => local,
         }
     }
 
     /// The local clock, or the majority's if the local one is far from it in either direction.
     pub(super) fn corrected_time(&self) -> UnixMillis {
-        let local = UnixMillis(self.host.wall_ms());
-        let majority = self.retention.policy.borrow().time.for_expiry(self.host.now(), local);
+        let local = UnixMillis(self.backend.wall_ms());
+        let majority = self.retention.policy.borrow().time.for_expiry(self.backend.now(), local);
         majority
             .filter(|time| time.0.saturating_sub(local.0).saturating_abs() > CLOCK_SKEW_MS_MAX)
             .unwrap_or(local)
@@ -113,13 +113,13 @@ impl<H: Host> Shard<H> {
     /// The time by which committed offsets expire, and their retention; `None` if none may expire now.
     pub(crate) fn offsets_expiry(&self) -> Option<(UnixMillis, u64)> {
         let policy = self.retention.policy.borrow();
-        let now = policy.time.for_expiry(self.host.now(), UnixMillis(self.host.wall_ms()))?;
+        let now = policy.time.for_expiry(self.backend.now(), UnixMillis(self.backend.wall_ms()))?;
         Some((now, policy.offsets_retention_ms))
     }
 
     pub(super) async fn run_retention(&self) {
         while !self.closing.get() {
-            self.host.sleep(PASS_EVERY).await;
+            self.backend.sleep(PASS_EVERY).await;
             self.retain_once().await;
         }
     }
@@ -139,16 +139,16 @@ impl<H: Host> Shard<H> {
                 pass.replicas.insert(key, state);
             }
             self.flush();
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         self.warn_of_lowered_defaults(&pass.lowered);
         *self.retention.replicas.borrow_mut() = pass.replicas;
         *self.retention.status.borrow_mut() = pass.status;
     }
 
-    async fn retain(&self, partition: &Partition<H>, state: &mut ReplicaState, pass: &mut Pass) {
+    async fn retain(&self, partition: &Partition<B>, state: &mut ReplicaState, pass: &mut Pass) {
         let (policy, view) = (self.retention.policy.borrow().clone(), self.view());
-        let (mono, local) = (self.host.now(), UnixMillis(self.host.wall_ms()));
+        let (mono, local) = (self.backend.now(), UnixMillis(self.backend.wall_ms()));
         // Followers sample too, so that a failover does not restart the grace period.
         let window = Duration::from_millis(policy.grace_ms.max(self.limits.retention_grace_ms));
         state.appends.record(mono, partition.high_watermark(), window);
@@ -188,8 +188,8 @@ impl<H: Host> Shard<H> {
     /// The end of a queue's expired batches. Its `retention.ms` is a time to live, so it cannot wait for whole segments.
     async fn expired_jobs(
         &self,
-        partition: &Partition<H>,
-        segments: &Segments<H>,
+        partition: &Partition<B>,
+        segments: &Segments<B>,
         cutoff: UnixMillis,
         state: &mut ReplicaState,
     ) -> Option<Offset> {
@@ -198,21 +198,22 @@ impl<H: Host> Shard<H> {
             return None;
         }
         // A read that fails is tried again in the next pass; readers and the scrubber report corruption.
-        state.oldest = segments.first_unexpired(&self.host, self.log.budget(), start, cutoff).await.ok()?;
+        state.oldest =
+            segments.first_unexpired(&self.backend, self.log.budget(), start, cutoff).await.ok()?;
         Some(state.oldest.map_or(end, |(offset, _)| offset))
     }
 
     /// Compares what the node's own configuration and clock would delete with what each rule of the policy allows.
     fn count_held(
         &self,
-        partition: &Partition<H>,
-        segments: &Segments<H>,
+        partition: &Partition<B>,
+        segments: &Segments<B>,
         topic: &Topic,
         policy: &RetentionPolicy,
         cluster_time: Option<UnixMillis>,
         pass: &mut Pass,
     ) {
-        let local = UnixMillis(self.host.wall_ms());
+        let local = UnixMillis(self.backend.wall_ms());
         let is_local_ahead = |time: &UnixMillis| local.0.saturating_sub(time.0) > CLOCK_SKEW_MS_MAX;
         let trusted = cluster_time.map(|time| if is_local_ahead(&time) { time } else { local });
         let held_defaults = policy.held_defaults(partition.group());

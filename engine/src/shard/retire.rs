@@ -5,7 +5,7 @@ use super::Shard;
 use super::follow::Birth;
 use crate::metadata::{Command, MetadataView, Reshape};
 use crate::partition::Partition;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;
@@ -25,12 +25,12 @@ pub(super) struct Retired {
 }
 
 impl Retired {
-    pub(super) fn is<H: Host>(&self, partition: &Partition<H>) -> bool {
+    pub(super) fn is<B: IoBackend>(&self, partition: &Partition<B>) -> bool {
         partition.group() == self.stored.0 && partition.log.state().replica <= self.replica
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// What a view orders to be deleted here, and is not yet.
     pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<Retired> {
         let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
@@ -103,7 +103,7 @@ impl<H: Host> Shard<H> {
             );
             // A fill has files of its own there.
             while self.copies.is_filling(*group) {
-                self.host.sleep(AGAIN / 100).await;
+                self.backend.sleep(AGAIN / 100).await;
             }
             if let Some(segments) = old.log.segments() {
                 segments.retire().await;
@@ -115,7 +115,7 @@ impl<H: Host> Shard<H> {
         }
         if has_trash {
             let log = self.log.clone();
-            drop(self.host.spawn(async move {
+            drop(self.backend.spawn(async move {
                 log.empty_trash()
                     .await
                     .inspect_err(|error| tracing::warn!(%error, "left-over files stay until the next start"))
@@ -130,7 +130,7 @@ impl<H: Host> Shard<H> {
                 Ok(had_files) => return Ok(had_files),
                 Err(error) => tracing::error!(%error, "a replica's files cannot be removed yet"),
             }
-            self.host.sleep(AGAIN).await;
+            self.backend.sleep(AGAIN).await;
         }
         Err(Error::new(Code::Closed, "the node is closing"))
     }

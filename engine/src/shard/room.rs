@@ -2,7 +2,7 @@
 //! that dies hangs now and then: leaderships must not go to and fro with it.
 
 use super::Shard;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Room {
     }
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// To be called with every look at the free space.
     pub(super) fn note_room(&self) {
         self.room.note(self.log.is_full());
@@ -75,7 +75,7 @@ impl<H: Host> Shard<H> {
 
     /// To be called with every tick.
     pub(super) fn look_at_disk(&self) {
-        let (now, hung_at) = (self.host.now(), &self.room.hung_at);
+        let (now, hung_at) = (self.backend.now(), &self.room.hung_at);
         let writing_for = self.log.writing_for();
         let hangs = writing_for > HANGS_AFTER;
         if self.room.is_slow(now, writing_for) || hangs {

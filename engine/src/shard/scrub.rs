@@ -3,7 +3,7 @@
 
 use super::Shard;
 use crate::replicated::is_alone;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
 use flumen_model::node::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
 use flumen_model::{GroupId, Offset};
@@ -18,22 +18,22 @@ const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const AGAIN: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 10;
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
     pub async fn run_scrubber(self: Rc<Self>) {
         let every = Duration::from_millis(self.limits.scrub_every_ms);
-        let (mut pause, mut since) = (every / FIRST_AFTER_PART, self.host.now());
+        let (mut pause, mut since) = (every / FIRST_AFTER_PART, self.backend.now());
         while !every.is_zero() && !self.closing.get() {
-            self.host.sleep(AGAIN).await;
-            if self.host.now().since(since) < pause {
+            self.backend.sleep(AGAIN).await;
+            if self.backend.now().since(since) < pause {
                 continue;
             }
-            (pause, since) = (every, self.host.now());
+            (pause, since) = (every, self.backend.now());
             // Damage in the only copy would make it read-only, and nothing could be done about it.
             let replicated = self.partitions().into_iter().filter(|one| !is_alone(&one.log));
             let mut ends: Vec<_> = replicated.map(|one| (one.group(), one.high_watermark())).collect();
             // Passes that are cut short leave out others each time.
-            let first = self.host.entropy() as usize % ends.len().max(1);
+            let first = self.backend.entropy() as usize % ends.len().max(1);
             ends.rotate_left(first);
             let mut bytes = 0;
             for (group, end) in ends {
@@ -63,7 +63,7 @@ impl<H: Host> Shard<H> {
                     AGAIN
                 }
             };
-            self.host.sleep(pause.max(PAUSE_LEAST)).await;
+            self.backend.sleep(pause.max(PAUSE_LEAST)).await;
         }
         bytes
     }

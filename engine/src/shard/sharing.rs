@@ -6,7 +6,7 @@ use crate::groups::Now;
 use crate::oneshot::Taker;
 use crate::partition::{Partition, move_log_start_command};
 use crate::shares::{Fate, Reason};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
@@ -42,9 +42,9 @@ impl Tended {
 }
 
 /// Records that are given up, and wait for their dead letters.
-pub struct Dead<H: Host> {
+pub struct Dead<B: IoBackend> {
     /// Their partition.
-    pub partition: Rc<Partition<H>>,
+    pub partition: Rc<Partition<B>>,
     /// The share group that has given them up.
     pub share: Box<str>,
     /// The records.
@@ -55,16 +55,16 @@ pub struct Dead<H: Host> {
     pub reason: Reason,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// The time for delays and retries. A retry time from a clock that is ahead would be stored, and the next leader would hold
     /// the job back until it expires.
     pub(super) fn delivery_time(&self) -> Now {
-        Now { mono: self.host.now(), wall: self.corrected_time() }
+        Now { mono: self.backend.now(), wall: self.corrected_time() }
     }
 
     pub(super) async fn commit_of(
         &self,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         taker: Taker<Result<()>>,
     ) -> Result<()> {
         self.mark(&**partition);
@@ -75,7 +75,7 @@ impl<H: Host> Shard<H> {
 
     pub(super) fn give_up(
         &self,
-        partition: &Partition<H>,
+        partition: &Partition<B>,
         share: &str,
         ended: Option<u64>,
     ) -> Result<Option<Taker<Result<()>>>> {
@@ -95,13 +95,13 @@ impl<H: Host> Shard<H> {
                 self.tended.more.notified().await;
                 continue;
             }
-            self.host.sleep(TEND_EVERY).await;
+            self.backend.sleep(TEND_EVERY).await;
             let groups = self.tended.groups.borrow().clone();
             for group in groups {
                 let partition = self.partitions.borrow().get(&group).cloned();
                 let mut is_used = false;
                 if let Some(partition) = partition {
-                    partition.measure_deleted(&self.host, self.log.budget()).await;
+                    partition.measure_deleted(&self.backend, self.log.budget()).await;
                     is_used = self.tend(&partition) || partition.needs_measuring();
                 }
                 if !is_used {
@@ -113,14 +113,14 @@ impl<H: Host> Shard<H> {
     }
 
     /// Whoever begins to lead looks after what the one before it has left.
-    pub(super) fn tend_if_shared(&self, partition: &Partition<H>) {
+    pub(super) fn tend_if_shared(&self, partition: &Partition<B>) {
         if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
             self.tended.add(partition.group());
         }
     }
 
     /// Called before an append; returns whether to refuse it for lack of disk space.
-    pub(super) fn prepare_append(&self, partition: &Partition<H>) -> bool {
+    pub(super) fn prepare_append(&self, partition: &Partition<B>) -> bool {
         if partition.needs_measuring() {
             self.tended.add(partition.group());
         }
@@ -141,7 +141,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Whether it is to be looked after once more.
-    fn tend(&self, partition: &Partition<H>) -> bool {
+    fn tend(&self, partition: &Partition<B>) -> bool {
         let mut is_used = false;
         for share in partition.share_names() {
             let gone = self.give_up(partition, &share, None);
@@ -170,7 +170,7 @@ impl<H: Host> Shard<H> {
 
     /// Waits for the next records that need dead letters, at or after the offset that `from` returns for their partition. `None`
     /// when the shard ends.
-    pub async fn next_dead(&self, from: impl Fn(GroupId) -> Offset) -> Option<Dead<H>> {
+    pub async fn next_dead(&self, from: impl Fn(GroupId) -> Offset) -> Option<Dead<B>> {
         while !self.closing.get() {
             let groups = self.tended.groups.borrow().clone();
             let mut partitions =
@@ -185,7 +185,7 @@ impl<H: Host> Shard<H> {
         None
     }
 
-    fn dead_of(&self, partition: &Rc<Partition<H>>, from: Offset) -> Option<Dead<H>> {
+    fn dead_of(&self, partition: &Rc<Partition<B>>, from: Offset) -> Option<Dead<B>> {
         let from = from.max(partition.log_start());
         partition.share_names().into_iter().find_map(|share| {
             let dead =
@@ -199,7 +199,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::settle_lent`].
-    pub async fn bury_lost(&self, dead: &Dead<H>) -> Result<()> {
+    pub async fn bury_lost(&self, dead: &Dead<B>) -> Result<()> {
         let first = dead.range.start;
         match dead.partition.gap_end(first).max(dead.partition.log_start()) {
             end if end > first => self.bury(dead, end).await,
@@ -211,7 +211,7 @@ impl<H: Host> Shard<H> {
     ///
     /// # Errors
     /// As [`Shard::settle_lent`].
-    pub async fn bury(&self, dead: &Dead<H>, to: Offset) -> Result<()> {
+    pub async fn bury(&self, dead: &Dead<B>, to: Offset) -> Result<()> {
         let fates = vec![(dead.range.start..to.min(dead.range.end), Fate::Settled)];
         let partition = &dead.partition;
         self.commit_of(partition, partition.propose_fates(&dead.share, fates)?).await

@@ -6,7 +6,7 @@ use super::fill::blocks_partition;
 use crate::metadata::node_of_state_replica;
 use crate::replicated::{Replicated, Role};
 use crate::retention::Mismatch;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, NodeId, UnixMillis};
 use flumen_replication::{Driver, ReplicaId};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub struct Behind {
     pub entries_max: u64,
 }
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// How its groups stand now.
     pub fn standing(&self) -> ShardStanding {
         let mut standing = ShardStanding { heartbeats: self.heartbeats.get(), ..ShardStanding::default() };
@@ -62,7 +62,7 @@ impl<H: Host> Shard<H> {
             standing.controls = Some(controller == Some(self.node));
             standing.lacks_controller = controller.is_none();
             control.with_retention_coordinator(|retention| {
-                let skews = retention.clock_skews(self.host.now(), UnixMillis(self.host.wall_ms()));
+                let skews = retention.clock_skews(self.backend.now(), UnixMillis(self.backend.wall_ms()));
                 // Without another node's clock there is nothing to compare with.
                 standing.clock_skew_ms = skews.get(&self.node).copied().filter(|_| skews.len() > 1);
                 standing.mismatches = retention.mismatches();
@@ -84,7 +84,7 @@ impl<H: Host> Shard<H> {
                 let nodes = followers(driver).filter_map(node_of).filter(is_out);
                 found.extend(nodes.map(|node| (partition.group(), node)));
             }
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         found
     }
@@ -112,7 +112,7 @@ impl<H: Host> Shard<H> {
 }
 
 impl ShardStanding {
-    fn add<H: Host>(&mut self, replica: &dyn Replicated<H>) {
+    fn add<B: IoBackend>(&mut self, replica: &dyn Replicated<B>) {
         self.catching_up += usize::from(!replica.log().is_whole());
         if let Some(driver) = replica.driver().borrow().as_ref() {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
@@ -123,7 +123,7 @@ impl ShardStanding {
         self.add_followers(replica);
     }
 
-    fn add_followers<H: Host>(&mut self, replica: &dyn Replicated<H>) {
+    fn add_followers<B: IoBackend>(&mut self, replica: &dyn Replicated<B>) {
         let driver = replica.driver().borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return };
         for id in followers(driver) {

@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::replicated::{Replicated, Role};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Survey};
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use flumen_replication::Driver;
@@ -15,7 +15,7 @@ const STEP_EVERY: Duration = Duration::from_millis(20);
 /// and for all of them.
 const SEIZED_WITHIN: Duration = Duration::from_secs(20);
 
-impl<H: Host> Shard<H> {
+impl<B: IoBackend> Shard<B> {
     /// What some of its replicas have.
     ///
     /// # Errors
@@ -36,7 +36,7 @@ impl<H: Host> Shard<H> {
                 bytes_per_second: one.load.bytes_per_second(),
                 ..self.holding(&**one)
             }));
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         if asked == Survey::Moving {
             // Others delete their copies on this word: no loss of power may bring a hole back.
@@ -45,7 +45,7 @@ impl<H: Host> Shard<H> {
         if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(holdings) }
     }
 
-    fn holding(&self, replica: &dyn Replicated<H>) -> Holding {
+    fn holding(&self, replica: &dyn Replicated<B>) -> Holding {
         let (log, driver) = (replica.log(), replica.driver().borrow());
         let (group, id) = (log.group(), log.state().replica.0);
         let Some(driver) = driver.as_ref() else {
@@ -79,15 +79,15 @@ impl<H: Host> Shard<H> {
     /// It takes too long; it may be repeated.
     pub async fn seize(&self, given_up: Vec<(GroupId, Vec<(Offset, Offset)>)>) -> Result<()> {
         let mut groups: Vec<GroupId> = given_up.iter().map(|(group, _)| *group).collect();
-        let until = self.host.now().plus(SEIZED_WITHIN);
+        let until = self.backend.now().plus(SEIZED_WITHIN);
         groups.iter().for_each(|group| {
             tracing::warn!(group = group.0, "a replica goes on alone by order: what only others had is lost")
         });
         self.copies.given_up.borrow_mut().extend(given_up);
-        while !groups.is_empty() && self.host.now() < until && !self.closing.get() {
+        while !groups.is_empty() && self.backend.now() < until && !self.closing.get() {
             groups.retain(|group| self.with_group(*group, |replica| self.seize_one(replica)) != Some(true));
             self.flush();
-            self.host.sleep(STEP_EVERY).await;
+            self.backend.sleep(STEP_EVERY).await;
         }
         groups.first().map_or(Ok(()), |group| {
             Err(Error::new(
@@ -100,7 +100,7 @@ impl<H: Host> Shard<H> {
         })
     }
 
-    fn seize_one(&self, replica: &dyn Replicated<H>) -> bool {
+    fn seize_one(&self, replica: &dyn Replicated<B>) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let is_given_up = |range: &(Offset, Offset)| self.copies.next_piece(replica.log().group(), *range).1;
         let is_sole = !replica.log().missing().first().is_some_and(is_given_up)

@@ -6,8 +6,8 @@ use flumen_engine::positions::Entry;
 use flumen_engine::retention::{ClusterTime, RetentionPolicy};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::{IoBackend, Machine};
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
@@ -40,23 +40,23 @@ pub fn spec(shard: u16) -> ShardLogSpec {
     }
 }
 
-pub async fn format(host: MemHost) {
+pub async fn format(backend: MemBackend) {
     for shard in 0..2 {
         let spec = spec(shard);
-        host.create_dir_all(&spec.dir).await.unwrap();
-        journal::format(&host, &spec.journal_spec(), |_, _| {}).await.unwrap();
+        backend.create_dir_all(&spec.dir).await.unwrap();
+        journal::format(&backend, &spec.journal_spec(), |_, _| {}).await.unwrap();
         for dir in spec.dir.ancestors() {
-            host.sync_dir(dir).await.unwrap();
+            backend.sync_dir(dir).await.unwrap();
         }
     }
 }
 
 /// Two shards on one core, connected as a node connects them.
-pub async fn start(host: &MemHost) -> [Rc<Shard<MemHost>>; 2] {
-    start_with(host, limits()).await
+pub async fn start(backend: &MemBackend) -> [Rc<Shard<MemBackend>>; 2] {
+    start_with(backend, limits()).await
 }
 
-pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 2] {
+pub async fn start_with(backend: &MemBackend, limits: Limits) -> [Rc<Shard<MemBackend>>; 2] {
     let mut shards = Vec::new();
     let (mut inboxes, reports) = (Vec::new(), LocalQueue::unbounded());
     for id in 0..2 {
@@ -67,7 +67,7 @@ pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         let offsets_retention_ms = shard.limits().group_retention_ms;
         shard.set_retention_policy(RetentionPolicy {
             offsets_retention_ms,
@@ -77,14 +77,14 @@ pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 
         shard.start(|error| panic!("the log failed: {error}"));
         let (inbox, say) = (LocalQueue::unbounded(), reports.clone());
         let follower = shard.clone().run_follower(inbox.clone(), move |report| say.try_push(report).unwrap());
-        drop(host.spawn(follower));
+        drop(backend.spawn(follower));
         inboxes.push(inbox);
         shards.push(shard);
     }
-    let [first, _]: [Rc<Shard<MemHost>>; 2] = shards.try_into().ok().unwrap();
+    let [first, _]: [Rc<Shard<MemBackend>>; 2] = shards.try_into().ok().unwrap();
     first.control_or_refuse().unwrap().connect(inboxes);
     let control = first.clone();
-    drop(host.spawn(async move {
+    drop(backend.spawn(async move {
         while let Some(report) = reports.pop().await {
             control.take_report(report);
         }
@@ -96,7 +96,7 @@ pub async fn start_with(host: &MemHost, limits: Limits) -> [Rc<Shard<MemHost>>; 
 
 pub fn run<F: Future<Output = ()> + 'static>(
     machine: MemMachine,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     machine.run(vec![main]).unwrap();
 }
@@ -123,7 +123,7 @@ pub fn consumer(member: &str) -> JoinGroup {
     }
 }
 
-pub async fn join(shard: &Rc<Shard<MemHost>>, member: &str) -> Result<Joined> {
+pub async fn join(shard: &Rc<Shard<MemBackend>>, member: &str) -> Result<Joined> {
     match shard.ask(consumer(member)).await? {
         Join::Joined(joined) => Ok(joined),
         Join::WithId(id) => panic!("nobody asked for an id first: {id}"),
@@ -131,7 +131,7 @@ pub async fn join(shard: &Rc<Shard<MemHost>>, member: &str) -> Result<Joined> {
 }
 
 /// Syncs; a leader gives each member the number of the generation.
-pub async fn sync(shard: &Rc<Shard<MemHost>>, joined: &Joined) -> Result<Bytes> {
+pub async fn sync(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<Bytes> {
     let share = Bytes::from(joined.generation.to_string());
     let assignments =
         joined.members.iter().map(|member| (member.member.to_string(), share.clone())).collect();
@@ -147,7 +147,7 @@ pub async fn sync(shard: &Rc<Shard<MemHost>>, joined: &Joined) -> Result<Bytes> 
     Ok(shard.ask(ask).await?.assignment)
 }
 
-pub async fn commit(shard: &Rc<Shard<MemHost>>, joined: &Joined, offset: u64) -> Result<()> {
+pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64) -> Result<()> {
     let entry = Entry {
         topic: TopicId(Uuid::from_u128(1)),
         partition: PartitionNumber(3),
@@ -166,14 +166,14 @@ pub async fn commit(shard: &Rc<Shard<MemHost>>, joined: &Joined, offset: u64) ->
     shard.ask(ask).await
 }
 
-pub async fn committed(shard: &Rc<Shard<MemHost>>) -> Option<u64> {
+pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
     let found = shard.ask(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
     let position = &found.first()?.position;
     assert_eq!((position.leader_epoch, &*position.metadata), (5, "kept"));
     Some(position.offset.0)
 }
 
-pub async fn heartbeat(shard: &Rc<Shard<MemHost>>, joined: &Joined) -> Result<()> {
+pub async fn heartbeat(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<()> {
     let (group, member) = ("a group/1".into(), joined.member.to_string());
     shard.ask(Heartbeat { group, generation: joined.generation, member, instance: None }).await
 }

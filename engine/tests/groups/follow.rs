@@ -7,8 +7,8 @@ use flumen_engine::metadata::{
 };
 use flumen_engine::retention::{ClusterTime, Retention, RetentionPolicy};
 use flumen_engine::{Acks, Shard, ShardConfig};
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, NodeId, Offset, UnixMillis};
@@ -63,7 +63,7 @@ impl Group {
     }
 }
 
-async fn open(host: &MemHost) -> Rc<Shard<MemHost>> {
+async fn open(backend: &MemBackend) -> Rc<Shard<MemBackend>> {
     let config = ShardConfig {
         node: NodeId::FIRST,
         members: vec![NodeId::FIRST],
@@ -71,13 +71,13 @@ async fn open(host: &MemHost) -> Rc<Shard<MemHost>> {
         topic_defaults: TopicSettings::default(),
         seed: 1,
     };
-    let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+    let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
     shard.start(|error| panic!("the log failed: {error}"));
     shard
 }
 
 /// Old records that no default keeps, so many that they go to a file.
-async fn fill(host: &MemHost, shard: &Shard<MemHost>, topic: &Topic) {
+async fn fill(backend: &MemBackend, shard: &Shard<MemBackend>, topic: &Topic) {
     let partition = shard.partition(topic.partitions[0].group).unwrap();
     for _ in 0..8 {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).unwrap();
@@ -87,7 +87,7 @@ async fn fill(host: &MemHost, shard: &Shard<MemHost>, topic: &Topic) {
         shard.flush();
     }
     while partition.high_watermark() < Offset(8) {
-        host.sleep(Duration::from_millis(1)).await;
+        backend.sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -104,12 +104,12 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
     let kept = metadata.create("stays");
     let world = formatted();
     let (view, topics) = (metadata.0.view(), [gone.clone(), kept.clone()]);
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let shard = open(&host).await;
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let shard = open(&backend).await;
         shard.follow(view).await.unwrap();
-        fill(&host, &shard, &topics[0]).await;
-        fill(&host, &shard, &topics[1]).await;
-        host.sleep(Duration::from_secs(1)).await;
+        fill(&backend, &shard, &topics[0]).await;
+        fill(&backend, &shard, &topics[1]).await;
+        backend.sleep(Duration::from_secs(1)).await;
     });
     let files = files_of(&world, &kept);
     assert!(files > 0 && files_of(&world, &gone) > 0);
@@ -120,8 +120,8 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
     let other = older.create("another");
     let (group, topic) = (kept.partitions[0].group, kept.id);
     assert_eq!(other.partitions[0].group, group);
-    run(MemMachine::new(world.clone(), 2), move |host| async move {
-        let shard = open(&host).await;
+    run(MemMachine::new(world.clone(), 2), move |backend| async move {
+        let shard = open(&backend).await;
         shard.follow(view).await.unwrap();
         shard.clean_up().await;
         let defaults = Retention::of(&TopicSettings::default());
@@ -132,7 +132,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
         });
         shard.retain_once().await;
         shard.follow(older.0.view()).await.unwrap();
-        host.sleep(Duration::from_secs(1)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         let still = shard.partition(group).unwrap();
         assert_eq!((still.topic(), still.log_start(), still.high_watermark()), (topic, Offset(0), Offset(8)));
     });
@@ -141,11 +141,11 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
 
 #[test]
 fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
-    run(MemMachine::new(formatted(), 1), |host| async move {
+    run(MemMachine::new(formatted(), 1), |backend| async move {
         let mut metadata = Group::alone();
         let older = metadata.0.view();
         let topic = metadata.create("orders");
-        let shard = open(&host).await;
+        let shard = open(&backend).await;
         shard.follow(metadata.0.view()).await.unwrap();
         assert_eq!(shard.follow(older).await.unwrap_err().code, Code::Corrupt);
         assert!(shard.partition(topic.partitions[0].group).is_ok(), "nothing is let go of");
@@ -154,18 +154,18 @@ fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
 
 #[test]
 fn a_new_partition_is_waited_for_until_it_has_a_leader_or_five_seconds_are_over() {
-    run(MemMachine::new(formatted(), 1), |host| async move {
+    run(MemMachine::new(formatted(), 1), |backend| async move {
         let mut metadata = Group::cluster(3);
         let topic = metadata.create("orders");
-        let shard = open(&host).await;
-        let began = host.now();
+        let shard = open(&backend).await;
+        let began = backend.now();
         // The other replicas are nowhere.
         shard.follow(metadata.0.view()).await.unwrap();
-        let took = host.now().since(began);
+        let took = backend.now().since(began);
         assert!((5_000..5_200).contains(&took.as_millis()), "{took:?}");
         assert!(shard.partition(topic.partitions[0].group).is_ok());
-        let began = host.now();
+        let began = backend.now();
         shard.follow(metadata.0.view()).await.unwrap();
-        assert!(host.now().since(began) < Duration::from_millis(10), "it is not new any more");
+        assert!(backend.now().since(began) < Duration::from_millis(10), "it is not new any more");
     });
 }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::*;
 use flumen_engine::positions::Entry;
-use flumen_io::mem::{MemHost, MemMachine};
-use flumen_io::{Host, Mono};
+use flumen_io::mem::{MemBackend, MemMachine};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ fn everywhere(group: u64, offset: u64) -> CommitOffsets {
     CommitOffsets { group, generation: -1, member, instance: None, is_native: false, offsets }
 }
 
-async fn check(shard: &Rc<Shard<MemHost>>, group: u64, offset: u64) {
+async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
     let found = shard.ask(FetchOffsets { group: format!("group {group}"), of: None }).await.unwrap();
     assert_eq!(found.len(), PARTITIONS as usize);
     for (partition, committed) in (0..).zip(found) {
@@ -42,8 +42,8 @@ async fn check(shard: &Rc<Shard<MemHost>>, group: u64, offset: u64) {
 #[test]
 fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and_a_crash() {
     let world = formatted();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let [first, _] = start(&backend).await;
         let mut offset = 0;
         while first.log().journal().turns() < 2 {
             for group in 0..GROUPS {
@@ -59,8 +59,8 @@ fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and
         }
     });
     world.crash(1);
-    run(MemMachine::new(world, 2), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world, 2), |backend| async move {
+        let [first, _] = start(&backend).await;
         for group in 0..GROUPS {
             check(&first, group, 77).await;
         }
@@ -70,26 +70,26 @@ fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and
 #[test]
 fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_kept() {
     let world = formatted();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let [first, _] = start(&backend).await;
         for group in 0..GROUPS {
             first.ask(everywhere(group, 1)).await.unwrap();
         }
-        let took = |since: Mono| host.now().since(since);
-        let (began, is_done) = (host.now(), Rc::new(Cell::new(false)));
+        let took = |since: Mono| backend.now().since(since);
+        let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
         let (shard, done) = (first.clone(), is_done.clone());
         let positions = first.log().group(flumen_model::GroupId::POSITIONS).unwrap();
         let checkpoints = first.log().stats().checkpoints;
-        drop(host.spawn(async move {
+        drop(backend.spawn(async move {
             shard.log().checkpoint(&positions, &*shard).await.unwrap();
             while shard.log().stats().checkpoints == checkpoints {
-                shard.host().sleep(Duration::from_micros(10)).await;
+                shard.backend().sleep(Duration::from_micros(10)).await;
             }
             done.set(true);
         }));
         let (mut offset, mut longest) = (0, Duration::ZERO);
         while !is_done.get() {
-            let asked = host.now();
+            let asked = backend.now();
             let mut small = everywhere(offset % GROUPS, offset);
             small.offsets.truncate(1);
             first.ask(small).await.unwrap();
@@ -102,8 +102,8 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
         }
     });
     world.crash(1);
-    run(MemMachine::new(world, 2), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world, 2), |backend| async move {
+        let [first, _] = start(&backend).await;
         for group in 0..GROUPS {
             check(&first, group, 2).await;
         }
@@ -112,8 +112,8 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
 
 #[test]
 fn a_commit_that_is_too_large_for_the_log_is_refused_and_harms_nobody() {
-    run(MemMachine::new(formatted(), 1), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(formatted(), 1), |backend| async move {
+        let [first, _] = start(&backend).await;
         let mut large = everywhere(0, 0);
         large.offsets.truncate(2_000);
         large.offsets.iter_mut().for_each(|entry| entry.metadata = "m".repeat(4_000).into());
@@ -144,11 +144,11 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
     let world = formatted();
     let told = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let members = told.clone();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let [first, second] = start(&host).await;
-        let join = |shard: &Rc<Shard<MemHost>>| {
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let [first, second] = start(&backend).await;
+        let join = |shard: &Rc<Shard<MemBackend>>| {
             let shard = shard.clone();
-            host.spawn(async move { shard.ask(reader_of_many_topics("")).await })
+            backend.spawn(async move { shard.ask(reader_of_many_topics("")).await })
         };
         let joins: Vec<_> = (0..1_000).map(|number| join([&first, &second][number % 2])).collect();
         let mut joined = Vec::new();
@@ -170,7 +170,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
                 protocol: None,
                 assignments: assignments.collect(),
             };
-            host.spawn(async move { shard.ask(ask).await })
+            backend.spawn(async move { shard.ask(ask).await })
         });
         let syncs: Vec<_> = syncs.collect();
         for sync in syncs {
@@ -180,8 +180,8 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         *members.lock().unwrap() = joined;
     });
     world.crash(1);
-    run(MemMachine::new(world, 2), move |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world, 2), move |backend| async move {
+        let [first, _] = start(&backend).await;
         let joined = std::mem::take(&mut *told.lock().unwrap());
         assert_eq!(joined.len(), 1_000);
         for one in &joined {

@@ -9,7 +9,7 @@ mod unled;
 
 use common::*;
 use flumen_engine::groups::*;
-use flumen_io::mem::{MemHost, MemMachine};
+use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_model::{Code, PartitionNumber, Result, TopicId};
 use std::sync::{Arc, Mutex};
 use uuid::Uuid;
@@ -33,9 +33,9 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
         let told: Arc<Mutex<Told>> = Arc::default();
         for round in 0..4 {
             let ledger = told.clone();
-            let client = move |host: MemHost| async move {
+            let client = move |backend: MemBackend| async move {
                 // The other core's connection asks over there, as a node's do.
-                let [first, second] = start(&host).await;
+                let [first, second] = start(&backend).await;
                 let before = ledger.lock().unwrap().clone();
                 let offset = committed(&first).await;
                 assert!(offset >= before.committed, "an acked commit is lost: {offset:?}");
@@ -80,8 +80,8 @@ fn a_member_goes_on_after_a_crash_at_any_moment_and_its_commits_are_kept() {
 
 #[test]
 fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
-    run(MemMachine::new(formatted(), 3), |host| async move {
-        let [first, second] = start(&host).await;
+    run(MemMachine::new(formatted(), 3), |backend| async move {
+        let [first, second] = start(&backend).await;
         let names = || vec!["a group/1".to_string(), "nobody".into()];
         let delete = || second.ask(DeleteGroups { groups: names() });
         let codes = |answers: Vec<Result<()>>| {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::*;
 use flumen_engine::positions::Entry;
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemMachine};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
 use std::collections::BTreeSet;
@@ -24,13 +24,13 @@ fn entry(topic: TopicId, offset: u64) -> Entry {
 }
 
 /// Commits as a consumer that belongs to no group.
-async fn commit_alone(shard: &Rc<Shard<MemHost>>, group: &str, is_native: bool) -> Result<()> {
+async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: bool) -> Result<()> {
     let (group, member) = (group.into(), String::new());
     let offsets = vec![entry(TopicId(Uuid::from_u128(1)), 9)];
     shard.ask(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets }).await
 }
 
-fn names(shard: &Shard<MemHost>) -> BTreeSet<String> {
+fn names(shard: &Shard<MemBackend>) -> BTreeSet<String> {
     let control = shard.control_or_refuse().unwrap();
     control.positions.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
 }
@@ -41,46 +41,46 @@ fn set(names: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn a_group_is_forgotten_long_after_its_last_member_and_never_before() {
-    run(MemMachine::new(formatted(), 3), |host| async move {
-        let [first, second] = start(&host).await;
+    run(MemMachine::new(formatted(), 3), |backend| async move {
+        let [first, second] = start(&backend).await;
         let joined = join(&second, "").await.unwrap();
         sync(&second, &joined).await.unwrap();
         commit(&second, &joined, 9).await.unwrap();
         for _ in 0..100 {
-            host.sleep(Duration::from_secs(9)).await;
+            backend.sleep(Duration::from_secs(9)).await;
             heartbeat(&second, &joined).await.unwrap();
         }
         assert_eq!(committed(&first).await, Some(9), "it has a member");
         let listed = second.ask(ListGroups).await.unwrap();
         assert_eq!((&*listed[0].group, listed[0].status), ("a group/1", GroupStatus::Stable));
-        host.sleep(Duration::from_secs(150)).await;
+        backend.sleep(Duration::from_secs(150)).await;
         let described = second.ask(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
         assert_eq!(described[0].as_ref().unwrap().status, GroupStatus::Empty, "its session is over");
         assert_eq!(committed(&first).await, Some(9), "not yet");
-        host.sleep(Duration::from_secs(200)).await;
+        backend.sleep(Duration::from_secs(200)).await;
         assert_eq!((committed(&first).await, second.ask(ListGroups).await.unwrap()), (None, vec![]));
     });
 }
 
 #[test]
 fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_native_subscriptions_never() {
-    run(MemMachine::new(formatted(), 3), |host| async move {
-        let [first, second] = start(&host).await;
+    run(MemMachine::new(formatted(), 3), |backend| async move {
+        let [first, second] = start(&backend).await;
         for (name, is_native) in [("simple", false), ("simple/1", false), ("gone", false), ("native", true)] {
             commit_alone(&second, name, is_native).await.unwrap();
         }
-        host.sleep(seconds(150)).await;
+        backend.sleep(seconds(150)).await;
         commit_alone(&second, "simple", false).await.unwrap();
         commit_alone(&second, "simple/1", false).await.unwrap();
         // A tool for Kafka's groups moves a native subscription, which stays what it is.
         commit_alone(&second, "native", false).await.unwrap();
-        host.sleep(seconds(150)).await;
+        backend.sleep(seconds(150)).await;
         assert_eq!(
             names(&first),
             set(&["native", "simple", "simple/1"]),
             "the time runs from the last commit"
         );
-        host.sleep(seconds(150)).await;
+        backend.sleep(seconds(150)).await;
         assert_eq!(names(&first), set(&["native"]));
         let listed = second.ask(ListGroups).await.unwrap();
         assert_eq!(listed.len(), 1);
@@ -90,19 +90,19 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
 #[test]
 fn restarts_do_not_begin_the_time_anew() {
     let world = formatted();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let [first, _] = start(&backend).await;
         let joined = join(&first, "").await.unwrap();
         sync(&first, &joined).await.unwrap();
         commit(&first, &joined, 9).await.unwrap();
         commit_alone(&first, "simple", false).await.unwrap();
     });
     for round in 0..5 {
-        run(MemMachine::new(world.clone(), 2 + round), move |host| async move {
-            let [first, _] = start(&host).await;
+        run(MemMachine::new(world.clone(), 2 + round), move |backend| async move {
+            let [first, _] = start(&backend).await;
             let kept = if round < 3 { set(&["a group/1", "simple"]) } else { BTreeSet::new() };
             // The member's session ends in the first round; 200 seconds later, or so, its group does.
-            host.sleep(seconds(70)).await;
+            backend.sleep(seconds(70)).await;
             if round != 2 {
                 assert_eq!(names(&first), kept, "round {round}");
             }
@@ -114,23 +114,23 @@ fn restarts_do_not_begin_the_time_anew() {
 #[test]
 fn groups_that_have_grown_old_while_the_node_was_off_get_a_while_to_come_back() {
     let world = formatted();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        commit_alone(&start(&host).await[0], "simple", false).await.unwrap();
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        commit_alone(&start(&backend).await[0], "simple", false).await.unwrap();
     });
     world.set_wall_clock(3_600_000, 0);
-    run(MemMachine::new(world, 2), |host| async move {
-        let [first, _] = start_with(&host, Limits { group_retention_ms: 700_000, ..limits() }).await;
-        host.sleep(seconds(90)).await;
+    run(MemMachine::new(world, 2), |backend| async move {
+        let [first, _] = start_with(&backend, Limits { group_retention_ms: 700_000, ..limits() }).await;
+        backend.sleep(seconds(90)).await;
         assert_eq!(names(&first), set(&["simple"]));
-        host.sleep(seconds(40)).await;
+        backend.sleep(seconds(40)).await;
         assert_eq!(names(&first), BTreeSet::new());
     });
 }
 
 #[test]
 fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_stay() {
-    run(MemMachine::new(formatted(), 3), |host| async move {
-        let [first, second] = start(&host).await;
+    run(MemMachine::new(formatted(), 3), |backend| async move {
+        let [first, second] = start(&backend).await;
         let read = first.create_topic("read", 1, -1, []).await.unwrap().id;
         let left = first.create_topic("left", 1, -1, []).await.unwrap().id;
         let quiet = first.create_topic("quiet", 1, -1, []).await.unwrap().id;
@@ -152,7 +152,7 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
             if round % 5 == 0 {
                 second.ask(commit(vec![read])).await.unwrap();
             }
-            host.sleep(seconds(9)).await;
+            backend.sleep(seconds(9)).await;
             heartbeat(&second, &joined).await.unwrap();
         }
         let found = first.ask(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
@@ -164,22 +164,22 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
 #[test]
 fn an_acked_commit_is_never_forgotten_with_what_was_there_before() {
     const GROUPS: u64 = 400;
-    run(MemMachine::new(formatted(), 3), |host| async move {
-        let [first, _] = start(&host).await;
-        let began = host.now();
+    run(MemMachine::new(formatted(), 3), |backend| async move {
+        let [first, _] = start(&backend).await;
+        let began = backend.now();
         let name = |number| format!("g{number}");
         for number in 0..GROUPS {
             commit_alone(&first, &name(number), false).await.unwrap();
         }
         // Each group is used again, one after the other, around the moment at which all would go.
-        let around = began.plus(seconds(240)).since(host.now()) - Duration::from_millis(20);
-        host.sleep(around).await;
+        let around = began.plus(seconds(240)).since(backend.now()) - Duration::from_millis(20);
+        backend.sleep(around).await;
         assert_eq!(names(&first).len(), GROUPS as usize, "not yet");
         let mut acks = Vec::new();
         for number in 0..GROUPS {
             let (shard, name) = (first.clone(), name(number));
-            acks.push(host.spawn(async move { commit_alone(&shard, &name, false).await }));
-            host.sleep(Duration::from_micros(100)).await;
+            acks.push(backend.spawn(async move { commit_alone(&shard, &name, false).await }));
+            backend.sleep(Duration::from_micros(100)).await;
         }
         for ack in acks {
             ack.await.unwrap();

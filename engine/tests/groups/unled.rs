@@ -3,7 +3,7 @@
 use super::common::*;
 use bytes::BytesMut;
 use flumen_engine::{Acks, Shard, ShardConfig};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemMachine;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::topic::TopicSettings;
@@ -13,8 +13,8 @@ use std::time::Duration;
 #[test]
 fn old_records_stay_until_the_shard_knows_how_long_their_topic_keeps_them() {
     let world = formatted();
-    run(MemMachine::new(world.clone(), 1), |host| async move {
-        let [first, _] = start(&host).await;
+    run(MemMachine::new(world.clone(), 1), |backend| async move {
+        let [first, _] = start(&backend).await;
         let topic = first.create_topic("kept", 1, -1, [("retention.ms", "-1")]).await.unwrap();
         let partition = first.partition(topic.partitions[0].group).unwrap();
         let mut builder = BatchBuilder::new(1024, Compression::None).unwrap();
@@ -23,10 +23,10 @@ fn old_records_stay_until_the_shard_knows_how_long_their_topic_keeps_them() {
         first.produce(partition.group(), batch, Acks::None, None).unwrap();
         first.flush();
         while partition.high_watermark() < Offset(1) {
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
     });
-    run(MemMachine::new(world, 2), |host| async move {
+    run(MemMachine::new(world, 2), |backend| async move {
         let config = ShardConfig {
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
@@ -34,9 +34,9 @@ fn old_records_stay_until_the_shard_knows_how_long_their_topic_keeps_them() {
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         shard.start(|error| panic!("the log failed: {error}"));
-        host.sleep(Duration::from_secs(60)).await;
+        backend.sleep(Duration::from_secs(60)).await;
         let partitions = shard.partitions();
         let kept: Vec<_> = partitions.iter().map(|of| (of.log_start(), of.high_watermark())).collect();
         assert_eq!(kept, [(Offset(0), Offset(1))]);

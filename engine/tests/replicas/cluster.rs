@@ -7,8 +7,8 @@ use crate::wire::{Luck, Wire};
 use bytes::BytesMut;
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Command, CreateTopic, Init, Member, Outcome, ReplicationFactor, Topic};
-use flumen_io::mem::{MemCluster, MemHost};
-use flumen_io::{Host, Mono};
+use flumen_io::mem::{MemBackend, MemCluster};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{Code, GroupId, Offset, ProducerId, UnixMillis};
@@ -31,8 +31,8 @@ pub struct Cluster {
 
 impl Cluster {
     /// Forms the cluster: all state groups are born with three voters, and the first leader brings the metadata into the world.
-    pub async fn start(machines: &MemCluster, host: MemHost) -> Cluster {
-        let luck = Luck(host);
+    pub async fn start(machines: &MemCluster, backend: MemBackend) -> Cluster {
+        let luck = Luck(backend);
         let wire = Wire::new(luck.clone(), NODES);
         let nodes = (0..NODES).map(|number| Node::new(machines, number)).collect();
         let cluster = Cluster { luck, wire, nodes, appended: Cell::new(0) };
@@ -51,7 +51,7 @@ impl Cluster {
 
     pub async fn until_there(&self, node: usize) {
         while self.wire.shard(node).is_none() {
-            self.host().sleep(Duration::from_millis(1)).await;
+            self.backend().sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -60,18 +60,18 @@ impl Cluster {
         self.nodes[node].kill(&self.wire, with_power);
     }
 
-    fn host(&self) -> &MemHost {
+    fn backend(&self) -> &MemBackend {
         &self.luck.0
     }
 
     pub fn now(&self) -> Mono {
-        self.host().now()
+        self.backend().now()
     }
 
     /// Waits from `least` to `most` milliseconds.
     pub async fn sleep(&self, least: u64, most: u64) {
         let millis = least + self.luck.draw(|luck| luck % (most - least));
-        self.host().sleep(Duration::from_millis(millis)).await;
+        self.backend().sleep(Duration::from_millis(millis)).await;
     }
 
     /// Has whoever leads the metadata commit a command; a lost answer is asked for again.
@@ -83,7 +83,7 @@ impl Cluster {
                     return outcome;
                 }
             }
-            self.host().sleep(Duration::from_millis(5)).await;
+            self.backend().sleep(Duration::from_millis(5)).await;
         }
     }
 
@@ -127,12 +127,12 @@ impl Cluster {
         let group = topic.partitions[partition].group;
         loop {
             let serves =
-                |shard: &Rc<Shard<MemHost>>| shard.partition(group).is_ok_and(|one| one.is_serving());
+                |shard: &Rc<Shard<MemBackend>>| shard.partition(group).is_ok_and(|one| one.is_serving());
             let there = |number: &usize| self.wire.shard(*number).is_some_and(|shard| serves(&shard));
             if let Some(number) = (0..NODES).find(|number| *number != other && there(number)) {
                 return number;
             }
-            self.host().sleep(Duration::from_millis(1)).await;
+            self.backend().sleep(Duration::from_millis(1)).await;
         }
     }
 
@@ -172,7 +172,7 @@ impl Cluster {
         let batch = builder.finish();
         let producer = self.producer(topic.partitions[0].group, 0, 0);
         while producer.put(self.leader(topic, 0).await, BytesMut::from(&batch[..])).await.is_err() {
-            self.host().sleep(Duration::from_millis(5)).await;
+            self.backend().sleep(Duration::from_millis(5)).await;
         }
     }
 
@@ -183,7 +183,7 @@ impl Cluster {
             if shard.trim(topic.partitions[0].group, before).await.is_ok() {
                 return;
             }
-            self.host().sleep(Duration::from_millis(5)).await;
+            self.backend().sleep(Duration::from_millis(5)).await;
         }
     }
 
@@ -192,7 +192,7 @@ impl Cluster {
         let (group, wire, luck) = (topic.partitions[0].group, self.wire.clone(), self.luck.clone());
         let next = Rc::new(Cell::new(Offset(0)));
         let reached = next.clone();
-        drop(self.host().spawn(async move {
+        drop(self.backend().spawn(async move {
             // Until the test has ended, and nobody else looks any more.
             while Rc::strong_count(&reached) > 1 {
                 let node = luck.draw(|luck| luck as usize % NODES);
@@ -236,14 +236,14 @@ impl Cluster {
                 let producer = Producer { shall_end: shall_end.clone(), ..producer };
                 let done = Rc::new(RefCell::new(None));
                 let slot = done.clone();
-                drop(self.host().spawn(async move {
+                drop(self.backend().spawn(async move {
                     let written = producer.run().await;
                     *slot.borrow_mut() = Some(written);
                 }));
                 running.push(done);
             }
         }
-        Producers { host: self.host().clone(), shall_end, running }
+        Producers { backend: self.backend().clone(), shall_end, running }
     }
 
     /// Once all is well the logs are equal, and hold what was acked.
@@ -288,7 +288,7 @@ impl Cluster {
                 "group {group} does not heal: {ends:?} {:?}",
                 drivers().collect::<Vec<_>>()
             );
-            self.host().sleep(Duration::from_millis(10)).await;
+            self.backend().sleep(Duration::from_millis(10)).await;
         }
     }
 }
@@ -307,7 +307,7 @@ fn birth(time: UnixMillis) -> Init {
 
 /// Producers at work.
 pub struct Producers {
-    host: MemHost,
+    backend: MemBackend,
     shall_end: Rc<Cell<bool>>,
     running: Vec<Rc<RefCell<Option<Written>>>>,
 }
@@ -319,7 +319,7 @@ impl Producers {
         let mut all = Vec::new();
         for one in self.running {
             while one.borrow().is_none() {
-                self.host.sleep(Duration::from_millis(5)).await;
+                self.backend.sleep(Duration::from_millis(5)).await;
             }
             all.extend(one.take());
         }

@@ -3,7 +3,7 @@
 use crate::producer::Written;
 use bytes::Bytes;
 use flumen_engine::Shard;
-use flumen_io::mem::MemHost;
+use flumen_io::mem::MemBackend;
 use flumen_model::batch::Batches;
 use flumen_model::records::Records;
 use flumen_model::{GroupId, Offset};
@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The whole log of a group on one node, byte for byte.
-pub async fn log_of(shard: &Rc<Shard<MemHost>>, group: GroupId) -> Vec<u8> {
+pub async fn log_of(shard: &Rc<Shard<MemBackend>>, group: GroupId) -> Vec<u8> {
     let log = shard.log().group(group).unwrap();
     let (segments, end) = (log.segments().unwrap(), log.high_watermark());
     let (mut bytes, mut next) = (Vec::new(), log.log_start());
     while next < end {
         let runs: Vec<Bytes> =
-            segments.read(shard.host(), shard.log().budget(), next, end, 1 << 20).await.unwrap();
+            segments.read(shard.backend(), shard.log().budget(), next, end, 1 << 20).await.unwrap();
         for run in runs {
             next = Batches::new(&run).last().unwrap().next_offset();
             bytes.extend_from_slice(&run);

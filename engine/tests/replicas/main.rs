@@ -46,7 +46,9 @@ fn run<F: Future<Output = ()> + 'static>(
         let told = Told(seed);
         let machines = MemCluster::new();
         let all = machines.clone();
-        machines.run(seed, move |host| async move { main(Cluster::start(&all, host).await).await }).unwrap();
+        machines
+            .run(seed, move |backend| async move { main(Cluster::start(&all, backend).await).await })
+            .unwrap();
         machines.scrap();
         std::mem::forget(told);
     }

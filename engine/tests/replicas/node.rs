@@ -3,9 +3,9 @@
 use crate::cluster::NODES;
 use crate::wire::Wire;
 use flumen_engine::{Shard, ShardConfig};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_io::mem::{ClusterMachine, MemCluster, MemHost, MemProcess};
+use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemProcess};
 use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
@@ -43,7 +43,7 @@ impl Node {
     /// Starts its process, which joins the wire when its shard is open.
     pub fn start(&self, wire: &Rc<Wire>, seed: u64) {
         let (number, wire) = (self.number, wire.clone());
-        let main = move |host| run(host, number, wire, seed);
+        let main = move |backend| run(backend, number, wire, seed);
         *self.process.borrow_mut() = Some(self.machine.start(|_| vec![main]));
     }
 
@@ -57,10 +57,10 @@ impl Node {
     }
 }
 
-async fn run(host: MemHost, number: usize, wire: Rc<Wire>, seed: u64) {
+async fn run(backend: MemBackend, number: usize, wire: Rc<Wire>, seed: u64) {
     let spec = spec(number);
-    if Superblock::load(&host, Path::new(DATA)).await.unwrap().is_none() {
-        format(&host, &spec).await;
+    if Superblock::load(&backend, Path::new(DATA)).await.unwrap().is_none() {
+        format(&backend, &spec).await;
     }
     let config = ShardConfig {
         node: id(number),
@@ -69,11 +69,11 @@ async fn run(host: MemHost, number: usize, wire: Rc<Wire>, seed: u64) {
         topic_defaults: TopicSettings::default(),
         seed,
     };
-    let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+    let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
     shard.start(|error| panic!("the log failed: {error}"));
     let (inbox, this) = (LocalQueue::unbounded(), shard.clone());
     shard.control().unwrap().connect(vec![inbox.clone()]);
-    drop(host.spawn(shard.clone().run_follower(inbox, move |report| this.take_report(report))));
+    drop(backend.spawn(shard.clone().run_follower(inbox, move |report| this.take_report(report))));
     shard.control().unwrap().publish();
     wire.join(number, &shard);
     std::future::pending::<()>().await;
@@ -91,12 +91,12 @@ fn spec(number: usize) -> ShardLogSpec {
     }
 }
 
-async fn format(host: &MemHost, spec: &ShardLogSpec) {
-    host.create_dir_all(&spec.dir).await.unwrap();
+async fn format(backend: &MemBackend, spec: &ShardLogSpec) {
+    backend.create_dir_all(&spec.dir).await.unwrap();
     for dir in spec.dir.ancestors() {
-        host.sync_dir(dir).await.unwrap();
+        backend.sync_dir(dir).await.unwrap();
     }
-    journal::format(host, &spec.journal_spec(), |_, _| {}).await.unwrap();
+    journal::format(backend, &spec.journal_spec(), |_, _| {}).await.unwrap();
     let superblock = Superblock {
         sequence: 1,
         format_version: FORMAT_VERSION,
@@ -112,6 +112,6 @@ async fn format(host: &MemHost, spec: &ShardLogSpec) {
         created_ms: 0,
         member: None,
     };
-    superblock.create(host, Path::new(DATA)).await.unwrap();
-    Superblock::take_on(host, Path::new(DATA), Feature::Cluster).await.unwrap();
+    superblock.create(backend, Path::new(DATA)).await.unwrap();
+    Superblock::take_on(backend, Path::new(DATA), Feature::Cluster).await.unwrap();
 }

@@ -4,7 +4,7 @@ use crate::cluster::NODES;
 use crate::wire::{Luck, Wire};
 use bytes::BytesMut;
 use flumen_engine::{Ack, AckSink, Acks, Appended};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::{Code, GroupId, Offset, ProducerId, Result, UnixMillis};
@@ -53,7 +53,7 @@ pub struct Producer {
 impl Producer {
     /// Writes records one by one until it shall end and all are acked.
     pub async fn run(self) -> Written {
-        let host = self.luck.0.clone();
+        let backend = self.luck.0.clone();
         let (mut acked, mut target) = (Vec::new(), 0);
         while !self.shall_end.get() {
             let all = acked.len() + IN_FLIGHT;
@@ -63,10 +63,10 @@ impl Producer {
                 acked.extend(known.flatten().copied());
                 if acked.len() < all {
                     target = self.luck.draw(|luck| luck as usize % NODES);
-                    host.sleep(Duration::from_millis(5)).await;
+                    backend.sleep(Duration::from_millis(5)).await;
                 }
             }
-            host.sleep(Duration::from_micros(self.luck.draw(|luck| luck % 400_000))).await;
+            backend.sleep(Duration::from_micros(self.luck.draw(|luck| luck % 400_000))).await;
         }
         Written { group: self.group, producer: self.producer, acked }
     }

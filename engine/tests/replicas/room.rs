@@ -2,7 +2,7 @@
 
 use crate::cluster::NODES;
 use crate::some;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Code;
 use flumen_model::batch::Batches;
 use std::time::Duration;

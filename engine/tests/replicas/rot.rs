@@ -3,9 +3,9 @@
 use crate::cluster::{Cluster, NODES};
 use crate::some;
 use flumen_engine::metadata::Topic;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_io::mem::MemHost;
+use flumen_io::mem::MemBackend;
 use flumen_log::GroupLog;
 use flumen_model::Offset;
 use flumen_model::batch::Batches;
@@ -28,7 +28,7 @@ async fn stored(cluster: &Cluster) -> Arc<Topic> {
     topic
 }
 
-fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<GroupLog<MemHost>> {
+fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<GroupLog<MemBackend>> {
     cluster.wire.shard(node).unwrap().log().group(topic.partitions[0].group).unwrap()
 }
 
@@ -147,7 +147,7 @@ fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
         let node = cluster.luck.draw(|luck| luck as usize % NODES);
         rot(&cluster, &topic, node).await;
         let shard = cluster.wire.shard(node).unwrap();
-        drop(shard.host().spawn(shard.clone().run_scrubber()));
+        drop(shard.backend().spawn(shard.clone().run_scrubber()));
         cluster.sleep(8_000, 8_001).await;
         assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].group).await).count(), 40);
     });

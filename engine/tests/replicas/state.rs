@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, NODES};
 use crate::some;
 use flumen_engine::metadata::{AlterTopic, Command};
 use flumen_engine::positions::{self, Bounds, Commit, Entry, SubscriptionName};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{GroupId, Offset, PartitionNumber, UnixMillis};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use flumen_engine::{Answer, Peers, Records, Shard, Sources};
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use flumen_replication::Message;
 use std::cell::{Cell, RefCell};
@@ -16,7 +16,7 @@ const LOST_ONE_IN: u64 = 50;
 
 /// Chance, from the machine's seed.
 #[derive(Clone)]
-pub struct Luck(pub MemHost);
+pub struct Luck(pub MemBackend);
 
 impl Luck {
     pub fn draw<T>(&self, of: impl FnOnce(u64) -> T) -> T {
@@ -27,7 +27,7 @@ impl Luck {
 /// One end: its shard, while it is there, and its cuts: nothing leaves, nothing arrives.
 #[derive(Default)]
 struct End {
-    shard: RefCell<Option<Rc<Shard<MemHost>>>>,
+    shard: RefCell<Option<Rc<Shard<MemBackend>>>>,
     lives: Cell<u64>,
     out: Cell<bool>,
     inward: Cell<bool>,
@@ -57,7 +57,7 @@ impl Wire {
         })
     }
 
-    pub fn join(self: &Rc<Self>, node: usize, shard: &Rc<Shard<MemHost>>) {
+    pub fn join(self: &Rc<Self>, node: usize, shard: &Rc<Shard<MemBackend>>) {
         let port = Rc::new(Port { wire: self.clone(), from: node });
         shard.connect_peers(port.clone());
         shard.connect_sources(port);
@@ -77,12 +77,12 @@ impl Wire {
     }
 
     /// A node's shard, if it is there.
-    pub fn shard(&self, node: usize) -> Option<Rc<Shard<MemHost>>> {
+    pub fn shard(&self, node: usize) -> Option<Rc<Shard<MemBackend>>> {
         self.ends[node].shard.borrow().clone()
     }
 
     /// The shards that are there.
-    pub fn shards(&self) -> Vec<Rc<Shard<MemHost>>> {
+    pub fn shards(&self) -> Vec<Rc<Shard<MemBackend>>> {
         (0..self.ends.len()).filter_map(|node| self.shard(node)).collect()
     }
 
@@ -121,7 +121,7 @@ impl Wire {
     }
 
     /// Where something arrives, if it does.
-    async fn carry(&self, from: usize, to: usize) -> Option<Rc<Shard<MemHost>>> {
+    async fn carry(&self, from: usize, to: usize) -> Option<Rc<Shard<MemBackend>>> {
         let (is_lost, micros) = self.luck.draw(|luck| (luck % LOST_ONE_IN == 0, luck / 64 % DELAY_MICROS));
         if self.is_cut(from, to) || (is_lost && !self.is_calm.get()) {
             return None;
@@ -159,7 +159,7 @@ impl Port {
     fn ask<T: 'static, F: Future<Output = Result<T>> + 'static>(
         &self,
         node: NodeId,
-        ask: impl FnOnce(Rc<Shard<MemHost>>) -> F + 'static,
+        ask: impl FnOnce(Rc<Shard<MemBackend>>) -> F + 'static,
     ) -> Answer<T> {
         let (wire, from, to) = (self.wire.clone(), self.from, node.0 as usize - 1);
         Box::pin(async move {

@@ -22,7 +22,7 @@ use ahead::Ahead;
 use append::Proposal;
 use fetch::Waiting;
 use flumen_engine::{Partition, Shard};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::cluster::Progress;
 use flumen_model::{Code, Error, GroupId, Result};
@@ -35,10 +35,10 @@ use std::rc::{Rc, Weak};
 const TURN_BYTES_MAX: usize = 256 * 1024;
 
 /// The desk of one shard.
-pub struct Desk<H: Host> {
-    shard: Rc<Shard<H>>,
+pub struct Desk<B: IoBackend> {
+    shard: Rc<Shard<B>>,
     /// Whoever asked hears through it how a fetch gets on.
-    router: Weak<Router<H>>,
+    router: Weak<Router<B>>,
     appends: LocalQueue<Proposal>,
     /// Fetches that wait for records.
     fetches: RefCell<BTreeMap<Ticket, Rc<Waiting>>>,
@@ -48,9 +48,9 @@ pub struct Desk<H: Host> {
     pub(crate) progress: RefCell<Option<(u64, Progress)>>,
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// The desk of a shard that follows the metadata. [`Desk::run`] must run beside it.
-    pub(crate) fn new(shard: Rc<Shard<H>>, router: Weak<Router<H>>) -> Rc<Desk<H>> {
+    pub(crate) fn new(shard: Rc<Shard<B>>, router: Weak<Router<B>>) -> Rc<Desk<B>> {
         Rc::new(Desk {
             shard,
             router,
@@ -63,11 +63,11 @@ impl<H: Host> Desk<H> {
     }
 
     /// The shard.
-    pub fn shard(&self) -> &Rc<Shard<H>> {
+    pub fn shard(&self) -> &Rc<Shard<B>> {
         &self.shard
     }
 
-    pub(crate) fn router(&self) -> Result<Rc<Router<H>>> {
+    pub(crate) fn router(&self) -> Result<Rc<Router<B>>> {
         self.router.upgrade().ok_or_else(closing)
     }
 
@@ -85,7 +85,7 @@ impl<H: Host> Desk<H> {
             }
             self.shard.flush();
             if bytes >= TURN_BYTES_MAX {
-                self.shard.host().yield_now().await;
+                self.shard.backend().yield_now().await;
             }
         }
     }
@@ -98,7 +98,7 @@ impl<H: Host> Desk<H> {
     }
 
     /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).
-    fn partition(&self, group: GroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<H>>> {
+    fn partition(&self, group: GroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<B>>> {
         self.shard.notice_pause();
         let partition = self.shard.partition(group)?;
         let ours = partition.leader_epoch().0;

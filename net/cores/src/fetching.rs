@@ -4,7 +4,7 @@
 use crate::parcel::malformed;
 use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
 use crate::router::Router;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{NodeId, Result, ShardId};
 use std::cell::Cell;
 use std::future::Future;
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     found: Cell<i64>,
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Reads partitions by shard, each shard's in the order in which they shall be served, and answers in that order.
     pub async fn fetch(
         self: &Rc<Self>,
@@ -95,7 +95,7 @@ impl<H: Host> Router<H> {
         ask: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> {
         let (ticket, read, this) = (ask.ticket, self.ask(shard, ask), self.clone());
-        self.host().spawn(async move {
+        self.backend().spawn(async move {
             let read = read.await;
             // Whoever is done first has what the client waits for, or the time is over.
             this.hurry(ticket, Some(shard));

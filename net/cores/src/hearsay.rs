@@ -6,7 +6,7 @@ use crate::leaders::Witness;
 use crate::moves::{Leaderships, LedThere};
 use crate::router::{CONTROLLER, Router};
 use flumen_engine::{Leadership, Shard};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::{NodeId, Result};
 use std::collections::BTreeSet;
@@ -20,20 +20,20 @@ const GATHER: Duration = Duration::from_millis(20);
 /// A question is answered after so long, change or not.
 const WAIT_MOST: Duration = Duration::from_secs(20);
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Does what the head of this file says, until the node ends. Without moves, nodes may be too old for the question.
-    pub(crate) async fn listen_to_nodes(self: Rc<Self>, shard: Rc<Shard<H>>) {
+    pub(crate) async fn listen_to_nodes(self: Rc<Self>, shard: Rc<Shard<B>>) {
         let mut known = BTreeSet::from([shard.node()]);
         while !self.is_closed() {
             let view = shard.view();
             for node in view.nodes().iter().filter(|node| view.has_moves() && known.insert(node.id)) {
-                drop(self.host().spawn(self.clone().listen_to(node.id, shard.clone())));
+                drop(self.backend().spawn(self.clone().listen_to(node.id, shard.clone())));
             }
-            self.host().sleep(LOOK_EVERY).await;
+            self.backend().sleep(LOOK_EVERY).await;
         }
     }
 
-    async fn listen_to(self: Rc<Self>, node: NodeId, shard: Rc<Shard<H>>) {
+    async fn listen_to(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
         let (mut version, mut known) = (0, BTreeSet::new());
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
             // Who does not answer is not known to lead anything.
@@ -51,12 +51,12 @@ impl<H: Host> Router<H> {
                 self.tell_all(Witness::Node(node), &news);
             }
             (version, known) = (said.version, now);
-            self.host().sleep(if version == 0 { LOOK_EVERY } else { GATHER }).await;
+            self.backend().sleep(if version == 0 { LOOK_EVERY } else { GATHER }).await;
         }
     }
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) async fn leaderships(self: Rc<Self>, Leaderships(known): Leaderships) -> Result<LedThere> {
         let router = self.router()?;
         let leaders = router.leaders();
@@ -65,7 +65,7 @@ impl<H: Host> Desk<H> {
                 leaders.changed().await;
             }
         };
-        let _ = timeout(router.host(), WAIT_MOST, change).await;
+        let _ = timeout(router.backend(), WAIT_MOST, change).await;
         Ok(LedThere { version: leaders.own_version(), partitions: leaders.own() })
     }
 }

@@ -5,7 +5,7 @@
 use crate::desk::Desk;
 use crate::router::{CONTROLLER, Router};
 use flumen_engine::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::{GroupId, NodeId, Result, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -65,14 +65,14 @@ fn debounce(reported: &Replicas, previous: &Replicas, current: &Replicas) -> Rep
     previous.intersection(current).chain(unconfirmed).copied().collect()
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Keeps the ISR of all cores current until the node stops. `shard` is shard 0.
-    pub(crate) async fn track_isr(self: Rc<Self>, shard: Rc<Shard<H>>) {
+    pub(crate) async fn track_isr(self: Rc<Self>, shard: Rc<Shard<B>>) {
         let (me, mut polled, mut previous) = (shard.node(), BTreeSet::new(), Replicas::new());
         while !self.is_closed() {
             let view = shard.view();
             for node in view.nodes().iter().filter(|node| node.id != me && polled.insert(node.id)) {
-                drop(self.host().spawn(self.clone().poll_isr(node.id, shard.clone())));
+                drop(self.backend().spawn(self.clone().poll_isr(node.id, shard.clone())));
             }
             let mut current = Replicas::new();
             for id in (0..view.node(me).map_or(0, |node| node.shards)).map(ShardId) {
@@ -83,11 +83,11 @@ impl<H: Host> Router<H> {
                 self.isr.own_changed.notify_all();
             }
             previous = current;
-            self.host().sleep(SCAN_INTERVAL).await;
+            self.backend().sleep(SCAN_INTERVAL).await;
         }
     }
 
-    async fn poll_isr(self: Rc<Self>, node: NodeId, shard: Rc<Shard<H>>) {
+    async fn poll_isr(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
         let mut version = 0;
         while !self.is_closed() && shard.view().node(node).is_some() {
             // The report of an unreachable node is dropped: its partitions get other leaders, which report again.
@@ -95,7 +95,7 @@ impl<H: Host> Router<H> {
             version = report.version;
             self.store_isr_report(node, report.replicas.into_iter().collect());
             if version == 0 {
-                self.host().sleep(RETRY_DELAY).await;
+                self.backend().sleep(RETRY_DELAY).await;
             }
         }
         self.store_isr_report(node, Replicas::new());
@@ -114,14 +114,14 @@ impl<H: Host> Router<H> {
     }
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) async fn out_of_sync(self: Rc<Self>, request: OutOfSync) -> Result<OutOfSyncReport> {
         let OutOfSync::Node(known) = request else {
             return Ok(OutOfSyncReport { version: 0, replicas: self.shard().out_of_sync().await });
         };
         let router = self.router()?;
         if router.isr.own_version() == known {
-            let _ = timeout(router.host(), POLL_TIMEOUT, router.isr.own_changed.notified()).await;
+            let _ = timeout(router.backend(), POLL_TIMEOUT, router.isr.own_changed.notified()).await;
         }
         let replicas = router.isr.of(router.node()).into_iter().collect();
         Ok(OutOfSyncReport { version: router.isr.own_version(), replicas })

@@ -3,7 +3,7 @@
 
 use crate::router::{Message, Router};
 use flumen_io::local::{LocalQueue, Notify};
-use flumen_io::{Host, Machine, Receiver, Sender};
+use flumen_io::{IoBackend, Machine, Receiver, Sender};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -19,14 +19,14 @@ enum Parcel<W> {
 }
 
 /// One core's ends of the lines to and from all others, on their way to it.
-pub struct Ends<H: Host, W: Send + 'static> {
+pub struct Ends<B: IoBackend, W: Send + 'static> {
     core: usize,
-    to: Vec<(usize, H::TxHalf<Parcel<W>>)>,
-    from: Vec<(usize, H::RxHalf<Parcel<W>>)>,
+    to: Vec<(usize, B::TxHalf<Parcel<W>>)>,
+    from: Vec<(usize, B::RxHalf<Parcel<W>>)>,
 }
 
 /// Makes the lines between so many cores.
-pub fn weave<M: Machine, W: Send + 'static>(machine: &mut M, cores: usize) -> Vec<Ends<M::Host, W>> {
+pub fn weave<M: Machine, W: Send + 'static>(machine: &mut M, cores: usize) -> Vec<Ends<M::Backend, W>> {
     let mut all: Vec<_> = (0..cores).map(|core| Ends { core, to: Vec::new(), from: Vec::new() }).collect();
     for one in 0..cores {
         for other in (0..cores).filter(|other| *other != one) {
@@ -38,9 +38,9 @@ pub fn weave<M: Machine, W: Send + 'static>(machine: &mut M, cores: usize) -> Ve
     all
 }
 
-impl<H: Host, W: Send + 'static> Ends<H, W> {
+impl<B: IoBackend, W: Send + 'static> Ends<B, W> {
     /// Begins to speak with the other cores; they must do the same.
-    pub fn connect(self, host: &H) -> (Rc<Router<H>>, Rc<Lines<W>>) {
+    pub fn connect(self, backend: &B) -> (Rc<Router<B>>, Rc<Lines<W>>) {
         let cores = self.to.len() + 1;
         let lines = Rc::new(Lines {
             core: self.core,
@@ -52,12 +52,12 @@ impl<H: Host, W: Send + 'static> Ends<H, W> {
         });
         let way = lines.clone();
         let send = move |core: usize, message| way.leaving[core].try_push(Parcel::Message(message)).is_ok();
-        let router = Router::new(host.clone(), self.core, cores, send);
+        let router = Router::new(backend.clone(), self.core, cores, send);
         for (core, to) in self.to {
-            drop(host.spawn(lines.clone().speak(host.clone(), core, to)));
+            drop(backend.spawn(lines.clone().speak(backend.clone(), core, to)));
         }
         for (core, from) in self.from {
-            drop(host.spawn(lines.clone().listen(host.clone(), router.clone(), core, from)));
+            drop(backend.spawn(lines.clone().listen(backend.clone(), router.clone(), core, from)));
         }
         (router, lines)
     }
@@ -111,8 +111,8 @@ impl<W: Send + 'static> Lines<W> {
         }
     }
 
-    async fn speak<H: Host>(self: Rc<Self>, host: H, core: usize, to: H::TxHalf<Parcel<W>>) {
-        let to = host.sender(to).await;
+    async fn speak<B: IoBackend>(self: Rc<Self>, backend: B, core: usize, to: B::TxHalf<Parcel<W>>) {
+        let to = backend.sender(to).await;
         while let Some(parcel) = self.leaving[core].pop().await {
             if to.send(parcel).await.is_err() {
                 break;
@@ -123,14 +123,14 @@ impl<W: Send + 'static> Lines<W> {
         self.ended.notify_all();
     }
 
-    async fn listen<H: Host>(
+    async fn listen<B: IoBackend>(
         self: Rc<Self>,
-        host: H,
-        router: Rc<Router<H>>,
+        backend: B,
+        router: Rc<Router<B>>,
         core: usize,
-        from: H::RxHalf<Parcel<W>>,
+        from: B::RxHalf<Parcel<W>>,
     ) {
-        let from = host.receiver(from).await;
+        let from = backend.receiver(from).await;
         while let Some(parcel) = from.recv().await {
             match parcel {
                 Parcel::Message(message) => router.hear(core, message),

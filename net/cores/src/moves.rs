@@ -2,7 +2,7 @@
 
 use crate::router::Router;
 use flumen_engine::metadata::{Node, Place};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{Holding, Survey, Target};
 use flumen_model::{GroupId, NodeId, Offset, ShardId};
@@ -67,13 +67,16 @@ impl Surveyed {
     }
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Asks all shards of some nodes at once.
     pub(crate) async fn survey(&self, nodes: impl Iterator<Item = &Node>, survey: Survey) -> Surveyed {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
         let ask = |(node, shard): Place| {
-            let (host, asked) = (self.host().clone(), self.ask_at(node, shard, survey));
-            ((node, shard), self.host().spawn(async move { timeout(&host, ANSWERS_WITHIN, asked).await }))
+            let (backend, asked) = (self.backend().clone(), self.ask_at(node, shard, survey));
+            (
+                (node, shard),
+                self.backend().spawn(async move { timeout(&backend, ANSWERS_WITHIN, asked).await }),
+            )
         };
         let mut found = Surveyed::default();
         for (place, answer) in places.map(ask).collect::<Vec<_>>() {

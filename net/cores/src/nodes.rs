@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::{Ask, Question};
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
 use flumen_model::node::limits::PEER_LEADER_MS_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
@@ -81,7 +81,7 @@ impl Asked {
     }
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Lets this core ask other nodes; this one is `me`. `send` takes a parcel to a shard elsewhere, in order, or says why it cannot
     /// leave. What comes is for [`Router::hear_answer`] and [`Router::serve`].
     ///
@@ -94,8 +94,8 @@ impl<H: Host> Router<H> {
     ) {
         let nodes = Nodes { me, send: Box::new(send), waiting: RefCell::default() };
         assert!(self.nodes.set(nodes).is_ok(), "a core has one way to other nodes");
-        let host = self.host().clone();
-        self.leaders().set_clock(move || host.now());
+        let backend = self.backend().clone();
+        self.leaders().set_clock(move || backend.now());
     }
 
     /// Whether there are no other nodes to ask.
@@ -118,7 +118,7 @@ impl<H: Host> Router<H> {
         node: NodeId,
         shard: ShardId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
+    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let asked = match self.nodes.get().filter(|nodes| nodes.me != node) {
             Some(nodes) => Either::Right(Asked::There(nodes.ask((node, shard), request.into()))),
             None => Either::Left(self.ask(shard, request)),
@@ -141,19 +141,19 @@ impl<H: Host> Router<H> {
     pub fn ask_controller<R: Request>(
         self: &Rc<Self>,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
+    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         self.ask_leader(GroupId::METADATA, request)
     }
 
     /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
     /// whatever becomes of this.
-    pub async fn catch_up(self: &Rc<Self>, shard: &Shard<H>) {
+    pub async fn catch_up(self: &Rc<Self>, shard: &Shard<B>) {
         if !self.is_alone()
             && let Ok(version) = self.ask_controller(MetadataVersion).await
         {
-            let until = self.host().now().plus(CATCH_UP_MOST);
-            while shard.view().version() < version && self.host().now() < until {
-                self.host().sleep(LOOK_EVERY).await;
+            let until = self.backend().now().plus(CATCH_UP_MOST);
+            while shard.view().version() < version && self.backend().now() < until {
+                self.backend().sleep(LOOK_EVERY).await;
             }
         }
     }
@@ -165,7 +165,7 @@ impl<H: Host> Router<H> {
     pub fn ask_groups<Q: Question>(
         self: &Rc<Self>,
         question: Q,
-    ) -> impl Future<Output = Result<Q::Answer>> + use<Q, H> {
+    ) -> impl Future<Output = Result<Q::Answer>> + use<Q, B> {
         let asked = self.ask_leader(GroupId::POSITIONS, question.into());
         async move { asked.await.map(Q::take) }
     }
@@ -174,7 +174,7 @@ impl<H: Host> Router<H> {
         self: &Rc<Self>,
         group: GroupId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
+    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let asked = match self.nodes.get() {
             Some(nodes) => Either::Right(self.ask_until_led(nodes, group, request.into())),
             // Large and rare: it would be a part of every connection.
@@ -198,7 +198,7 @@ impl<H: Host> Router<H> {
         let mut asked = self.try_leader(nodes, group, &request);
         let this = self.clone();
         Box::pin(async move {
-            let mut until = this.host().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
+            let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
             loop {
                 let error = match asked {
                     None => no_leader(),
@@ -211,14 +211,14 @@ impl<H: Host> Router<H> {
                 };
                 if this.leaders().is_unreachable(group) {
                     // The client had better try another node. One short wait keeps a retrying caller from spinning.
-                    until = until.min(this.host().now().plus(AGAIN));
+                    until = until.min(this.backend().now().plus(AGAIN));
                 }
-                let left = until.since(this.host().now());
+                let left = until.since(this.backend().now());
                 let may_wait = !(left.is_zero() || this.is_closed() || is_for_now(&request));
                 let Some(nodes) = this.nodes.get().filter(|_| may_wait) else {
                     return Err(error);
                 };
-                let _ = timeout(this.host(), left.min(AGAIN), this.leaders().changed()).await;
+                let _ = timeout(this.backend(), left.min(AGAIN), this.leaders().changed()).await;
                 asked = this.try_leader(nodes, group, &request);
             }
         })
@@ -258,7 +258,7 @@ impl<H: Host> Router<H> {
     /// It is no answer to anything that was asked there.
     pub fn hear_answer(&self, at: (NodeId, ShardId), parcel: Bytes) -> Result<()> {
         let nodes = self.nodes.get().ok_or_else(malformed)?;
-        let (id, answer) = AnyAnswer::decode(parcel, self.host().now(), |id| {
+        let (id, answer) = AnyAnswer::decode(parcel, self.backend().now(), |id| {
             let waiting = nodes.waiting.borrow();
             waiting.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;

@@ -5,7 +5,7 @@ use crate::request::Hurry;
 use crate::router::Router;
 use bytes::Bytes;
 use flumen_engine::shares::{Counts, Holder, Lent, Member, Verdict};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::{GroupId, NodeId, Offset, Result, ShardId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -85,7 +85,7 @@ pub struct QueueStanding {
     pub since: Option<UnixMillis>,
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Has a shard lend records, `records_max` and about `bytes_max` at most. None when the worker is gone first: then it gets none
     /// any more.
     pub async fn take_at(
@@ -100,11 +100,11 @@ impl<H: Host> Router<H> {
         let ticket = self.next_ticket();
         let take = Take { ticket, groups, holder, records_max, bytes_max, wait };
         // A task of its own: it must end in order when nobody waits for it any more.
-        let taken = self.host().spawn(self.ask_at(node, shard, take));
+        let taken = self.backend().spawn(self.ask_at(node, shard, take));
         match select2(taken, gone).await {
             Either::Left(taken) => Some(taken),
             Either::Right(()) => {
-                drop(self.host().spawn(self.ask_at(node, shard, Hurry(ticket))));
+                drop(self.backend().spawn(self.ask_at(node, shard, Hurry(ticket))));
                 None
             }
         }

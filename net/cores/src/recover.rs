@@ -7,7 +7,7 @@ use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
 use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Loss, Survey};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use rangemap::RangeSet;
@@ -23,7 +23,7 @@ const SHUT_OUT_WITHIN: Duration = Duration::from_secs(2);
 /// A loss, the shard of its keeper, and the older records that nobody has.
 type Found = (Loss, Option<Place>, Vec<(Offset, Offset)>);
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Says what it costs to go on without some nodes, and does it when that `is_confirmed`. On the first core.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl<H: Host> Router<H> {
             self.go_on(&control.view(), &found).await?;
             self.give_up(&control.view(), lost).await?;
             let version = self.ask_controller(MetadataVersion).await?;
-            self.host().sleep(SHUT_OUT_WITHIN).await;
+            self.backend().sleep(SHUT_OUT_WITHIN).await;
             let view = control.view();
             if view.version() < version {
                 return Err(Error::new(

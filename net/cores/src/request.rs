@@ -14,7 +14,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_engine::{Acks, Appended, Records, groups};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::node::topic::Change;
 use flumen_model::{GroupId, Offset, ProducerId, Result, UnixMillis};
@@ -217,7 +217,7 @@ pub trait Request: Into<AnyRequest> + 'static {
     type Answer: 'static;
 
     /// Does it at the desk of its shard. What keeps an order is done before this returns.
-    fn serve<H: Host>(self, desk: Rc<Desk<H>>) -> impl Future<Output = Result<Self::Answer>> + 'static;
+    fn serve<B: IoBackend>(self, desk: Rc<Desk<B>>) -> impl Future<Output = Result<Self::Answer>> + 'static;
 
     /// The answer of this request.
     ///
@@ -243,16 +243,16 @@ macro_rules! requests {
 
         impl AnyRequest {
             /// Has it done at the desk of its shard, in a task of its own, and hands over what came of it.
-            pub(crate) fn serve_in_background<H: Host>(
+            pub(crate) fn serve_in_background<B: IoBackend>(
                 self,
-                desk: Rc<Desk<H>>,
+                desk: Rc<Desk<B>>,
                 then: impl FnOnce(Result<AnyAnswer>) + 'static,
             ) {
-                let host = desk.shard().host().clone();
+                let backend = desk.shard().backend().clone();
                 match self {
                     $(AnyRequest::$name(request) => {
                         let answer = request.serve(desk);
-                        drop(host.spawn(async move { then(answer.await.map(AnyAnswer::$name)) }));
+                        drop(backend.spawn(async move { then(answer.await.map(AnyAnswer::$name)) }));
                     })*
                 }
             }
@@ -268,7 +268,7 @@ macro_rules! requests {
             impl Request for $request {
                 type Answer = $answer;
 
-                fn serve<H: Host>(self, desk: Rc<Desk<H>>) -> impl Future<Output = Result<$answer>> + 'static {
+                fn serve<B: IoBackend>(self, desk: Rc<Desk<B>>) -> impl Future<Output = Result<$answer>> + 'static {
                     // Reads that rely on a leader's lease must see it aged.
                     desk.shard().notice_pause();
                     desk.$serve(self)

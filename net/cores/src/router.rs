@@ -14,7 +14,7 @@ use crate::steward::Steward;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_engine::{Leadership, Shard};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
 use slab::Slab;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -66,14 +66,14 @@ struct Waiting {
 }
 
 /// One core's way to all shards.
-pub struct Router<H: Host> {
-    host: H,
+pub struct Router<B: IoBackend> {
+    backend: B,
     /// This core, of so many.
     core: usize,
     cores: usize,
     /// Takes a message to another core; false when that is gone.
     send: Box<dyn Fn(usize, Message) -> bool>,
-    desks: RefCell<BTreeMap<ShardId, Rc<Desk<H>>>>,
+    desks: RefCell<BTreeMap<ShardId, Rc<Desk<B>>>>,
     leaders: Leaders,
     pub(crate) isr: IsrReports,
     waiting: RefCell<Slab<Waiting>>,
@@ -86,17 +86,17 @@ pub struct Router<H: Host> {
     closed: Cell<bool>,
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// The way from `core`, counted within the node, to `cores` in all. `send` takes a message to another core, in order, or says that the core is
     /// gone; what comes back is for [`Router::hear`].
     pub fn new(
-        host: H,
+        backend: B,
         core: usize,
         cores: usize,
         send: impl Fn(usize, Message) -> bool + 'static,
-    ) -> Rc<Router<H>> {
+    ) -> Rc<Router<B>> {
         Rc::new(Router {
-            host,
+            backend,
             core,
             cores,
             send: Box::new(send),
@@ -122,8 +122,8 @@ impl<H: Host> Router<H> {
         usize::from(shard.0) % self.cores
     }
 
-    pub(crate) fn host(&self) -> &H {
-        &self.host
+    pub(crate) fn backend(&self) -> &B {
+        &self.backend
     }
 
     /// A name for a new fetch.
@@ -133,21 +133,21 @@ impl<H: Host> Router<H> {
     }
 
     /// Takes requests for a shard of this core from now on.
-    pub fn open(self: &Rc<Self>, shard: Rc<Shard<H>>) {
+    pub fn open(self: &Rc<Self>, shard: Rc<Shard<B>>) {
         let desk = Desk::new(shard.clone(), Rc::downgrade(self));
-        drop(self.host.spawn(desk.clone().run()));
-        drop(self.host.spawn(desk.clone().run_letters()));
+        drop(self.backend.spawn(desk.clone().run()));
+        drop(self.backend.spawn(desk.clone().run_letters()));
         if shard.id() == CONTROLLER && !self.is_alone() {
-            drop(self.host.spawn(Steward::new(self.clone(), desk.clone()).run()));
-            drop(self.host.spawn(self.clone().listen_to_nodes(shard.clone())));
-            drop(self.host.spawn(self.clone().track_isr(shard.clone())));
+            drop(self.backend.spawn(Steward::new(self.clone(), desk.clone()).run()));
+            drop(self.backend.spawn(self.clone().listen_to_nodes(shard.clone())));
+            drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
         }
         self.desks.borrow_mut().insert(shard.id(), desk);
-        drop(self.host.spawn(self.clone().spread_leaders(shard)));
+        drop(self.backend.spawn(self.clone().spread_leaders(shard)));
     }
 
     /// Tells every core who leads the groups of a shard here, until it ends.
-    async fn spread_leaders(self: Rc<Self>, shard: Rc<Shard<H>>) {
+    async fn spread_leaders(self: Rc<Self>, shard: Rc<Shard<B>>) {
         loop {
             let news = shard.leaderships().await;
             if news.is_empty() {
@@ -184,7 +184,7 @@ impl<H: Host> Router<H> {
         }
     }
 
-    pub(crate) fn desk(&self, shard: ShardId) -> Result<Rc<Desk<H>>> {
+    pub(crate) fn desk(&self, shard: ShardId) -> Result<Rc<Desk<B>>> {
         self.desks.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
             true => closing(),
             false => {
@@ -202,7 +202,7 @@ impl<H: Host> Router<H> {
         &self,
         shard: ShardId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, H> {
+    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let core = self.core_of(shard);
         let asked = match core == self.core {
             true => Asked::Here(self.desk(shard).map(|desk| request.serve(desk))),

@@ -6,7 +6,7 @@ use crate::request::{Hurry, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::shares::{Holder, Share};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -77,10 +77,10 @@ pub struct ShareWish {
     pub whole_batches: bool,
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Has the first shard of this node lend records that has any within `wait`. One alone does, so that the bounds hold.
     pub async fn take_shared(&self, wish: &ShareWish, wait: Duration) -> SharedRecords {
-        let until = self.host().now().plus(wait);
+        let until = self.backend().now().plus(wait);
         loop {
             let mut found = SharedRecords::default();
             for (shard, groups) in &wish.groups {
@@ -96,12 +96,12 @@ impl<H: Host> Router<H> {
                     return found;
                 }
             }
-            let left = until.since(self.host().now());
+            let left = until.since(self.backend().now());
             if !found.refused.is_empty() || left.is_zero() || wish.groups.len() <= 1 {
                 return found;
             }
             self.wait_for_any(wish, left).await;
-            self.host().yield_now().await;
+            self.backend().yield_now().await;
         }
     }
 
@@ -131,14 +131,14 @@ impl<H: Host> Router<H> {
             let request = self.request_of(wish, groups, 0, wait);
             tickets.push((*shard, request.take.ticket));
             let (asked, answered) = (self.ask(*shard, request), answered.clone());
-            drop(self.host().spawn(async move { answered.try_push(asked.await.is_ok()) }));
+            drop(self.backend().spawn(async move { answered.try_push(asked.await.is_ok()) }));
         }
         if !tickets.is_empty() {
             answered.pop().await;
         }
         tickets
             .into_iter()
-            .for_each(|(shard, ticket)| drop(self.host().spawn(self.ask(shard, Hurry(ticket)))));
+            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.ask(shard, Hurry(ticket)))));
     }
 
     /// How a share group stands in partitions, wherever they are led.

@@ -11,7 +11,7 @@ use crate::router::Router;
 use budget::Budget;
 use flumen_engine::balance::{self, Facts, Step, Weight};
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Progress, Survey};
 use flumen_model::{GroupId, NodeId, Result};
 use progress::{bytes_left, has_arrived, obstacles};
@@ -64,14 +64,14 @@ struct Memory {
 }
 
 /// See the head of this file.
-pub(crate) struct Steward<H: Host> {
-    router: Rc<Router<H>>,
-    desk: Rc<Desk<H>>,
+pub(crate) struct Steward<B: IoBackend> {
+    router: Rc<Router<B>>,
+    desk: Rc<Desk<B>>,
     memory: Memory,
 }
 
-impl<H: Host> Steward<H> {
-    pub(crate) fn new(router: Rc<Router<H>>, desk: Rc<Desk<H>>) -> Steward<H> {
+impl<B: IoBackend> Steward<B> {
+    pub(crate) fn new(router: Rc<Router<B>>, desk: Rc<Desk<B>>) -> Steward<B> {
         Steward { router, desk, memory: Memory::default() }
     }
 
@@ -80,7 +80,7 @@ impl<H: Host> Steward<H> {
         let shard = self.desk.shard().clone();
         let Some(control) = shard.control() else { return };
         while !self.router.is_closed() {
-            shard.host().sleep(LOOK_EVERY).await;
+            shard.backend().sleep(LOOK_EVERY).await;
             let view = control.view();
             if !control.metadata.is_serving() || !view.has_moves() {
                 self.memory = Memory::default();
@@ -141,7 +141,8 @@ impl<H: Host> Steward<H> {
 
     /// Notes who is dead, and drops a plan that was made for other nodes.
     async fn look_at_nodes(&mut self, view: &MetadataView) -> Result<()> {
-        let (now, limits, memory) = (self.router.host().now(), self.desk.shard().limits(), &mut self.memory);
+        let (now, limits, memory) =
+            (self.router.backend().now(), self.desk.shard().limits(), &mut self.memory);
         let away = view.nodes().iter().filter(|node| node.away);
         memory.away_since =
             away.map(|node| (node.id, memory.away_since.get(&node.id).copied().unwrap_or(now))).collect();
@@ -185,7 +186,7 @@ impl<H: Host> Steward<H> {
 
     /// Makes a plan, unless there is one or nothing has changed.
     async fn plan(&mut self, view: &MetadataView) {
-        let (now, limits, memory) = (self.router.host().now(), self.desk.shard().limits(), &self.memory);
+        let (now, limits, memory) = (self.router.backend().now(), self.desk.shard().limits(), &self.memory);
         let balances =
             memory.situation.balance.is_some() && !memory.has_balance && memory.situation.awaited().is_none();
         let is_fresh = |(version, at): (u64, Mono)| {
@@ -223,7 +224,7 @@ impl<H: Host> Steward<H> {
     }
 
     async fn compute(&self, view: &MetadataView, facts: &Facts) -> Vec<Step> {
-        balance::plan(view, facts, &async || self.router.host().yield_now().await).await
+        balance::plan(view, facts, &async || self.router.backend().yield_now().await).await
     }
 
     /// Begins as many steps as the budget has room for. What stands still takes none.

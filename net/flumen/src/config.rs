@@ -45,7 +45,7 @@ pub(crate) enum LogFormat {
 
 /// What drives disk and network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HostKind {
+pub(crate) enum BackendChoice {
     /// The first of the others that can run here.
     Auto,
     /// Our own host on io_uring.
@@ -120,7 +120,7 @@ pub(crate) struct Config {
     /// How long an idle core spins, in microseconds.
     pub(crate) spin_us: u64,
     /// What drives disk and network.
-    pub(crate) host: HostKind,
+    pub(crate) host: BackendChoice,
     /// How a write is made durable.
     pub(crate) durable_write: DurableChoice,
     /// The device profile; none is the one in the data directory.
@@ -160,7 +160,7 @@ impl Default for Config {
             cores: Cores::Auto,
             shards: None,
             spin_us: 50,
-            host: HostKind::Auto,
+            host: BackendChoice::Auto,
             durable_write: DurableChoice::Auto,
             profile: None,
             log_level: "info".to_owned(),

@@ -1,18 +1,18 @@
 //! The machine that nodes and tools run on. The only place that picks a host.
 
-use crate::config::{Config, Cores, HostKind};
-use flumen_bench::{HostEntry, Place};
+use crate::config::{BackendChoice, Config, Cores};
+use flumen_bench::{BackendEntry, Place};
 use flumen_io::executor::{CoreConfig, DsyncMethod, cpus_allowed};
-use flumen_io::glommio_host::{self, GlommioConfig, GlommioMachine};
-use flumen_io::plain_host::PlainMachine;
-use flumen_io::ring_host::{self, RingMachine};
+use flumen_io::glommio_backend::{self, GlommioConfig, GlommioMachine};
+use flumen_io::plain_backend::PlainMachine;
+use flumen_io::ring_backend::{self, RingMachine};
 use flumen_model::{Code, Error, Result};
 use flumen_tuning::DurableWrite;
 use std::time::Duration;
 
 /// A host that nodes can run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum Backend {
     /// Our own, on io_uring.
     Ring,
     /// The glommio runtime.
@@ -21,45 +21,45 @@ pub(crate) enum Host {
     Plain,
 }
 
-impl Host {
+impl Backend {
     /// Its name, for people and in the configuration.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Host::Ring => "ring",
-            Host::Glommio => "glommio",
-            Host::Plain => "plain",
+            Backend::Ring => "ring",
+            Backend::Glommio => "glommio",
+            Backend::Plain => "plain",
         }
     }
 
     /// Why this machine cannot run it, if so.
     fn check(self) -> Result<()> {
         let checked = match self {
-            Host::Ring => ring_host::preflight().map(drop),
-            Host::Glommio => glommio_host::preflight().map(drop),
-            Host::Plain => Ok(()),
+            Backend::Ring => ring_backend::preflight().map(drop),
+            Backend::Glommio => glommio_backend::preflight().map(drop),
+            Backend::Plain => Ok(()),
         };
         checked.map_err(|message| Error::new(Code::Unsupported, message))
     }
 }
 
 /// The host that the configuration means.
-pub(crate) fn pick(kind: HostKind) -> Result<Host> {
-    let host = match kind {
-        HostKind::Ring => Host::Ring,
-        HostKind::Glommio => Host::Glommio,
-        HostKind::Plain => Host::Plain,
-        HostKind::Auto => return Ok(best()),
+pub(crate) fn pick(kind: BackendChoice) -> Result<Backend> {
+    let backend = match kind {
+        BackendChoice::Ring => Backend::Ring,
+        BackendChoice::Glommio => Backend::Glommio,
+        BackendChoice::Plain => Backend::Plain,
+        BackendChoice::Auto => return Ok(best()),
     };
-    host.check().map(|()| host)
+    backend.check().map(|()| backend)
 }
 
 /// The best host that can run here. Where that is not the first one, the log says what to allow.
-fn best() -> Host {
-    let Err(refusal) = Host::Ring.check() else { return Host::Ring };
-    let host = if Host::Glommio.check().is_ok() { Host::Glommio } else { Host::Plain };
+fn best() -> Backend {
+    let Err(refusal) = Backend::Ring.check() else { return Backend::Ring };
+    let backend = if Backend::Glommio.check().is_ok() { Backend::Glommio } else { Backend::Plain };
     let refusal = refusal.message;
-    tracing::warn!("the {} host is used, which is slower than the ring host: {refusal}", host.name());
-    host
+    tracing::warn!("the {} host is used, which is slower than the ring host: {refusal}", backend.name());
+    backend
 }
 
 /// The CPUs that `cores` of the configuration means.
@@ -94,16 +94,18 @@ pub(crate) enum Machine {
 }
 
 /// A machine for a node, on these CPUs.
-pub(crate) fn of_node(host: Host, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
+pub(crate) fn of_node(backend: Backend, config: &Config, cpus: &[usize], durable: DurableWrite) -> Machine {
     let dsync = match durable {
         DurableWrite::Dsync => DsyncMethod::ODsync,
         DurableWrite::Flush => DsyncMethod::WriteFlush,
     };
     let (cpus, spin) = (cpus.to_vec(), Duration::from_micros(config.spin_us));
-    match host {
-        Host::Ring => Machine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false })),
-        Host::Plain => Machine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false })),
-        Host::Glommio => {
+    match backend {
+        Backend::Ring => Machine::Ring(RingMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false })),
+        Backend::Plain => {
+            Machine::Plain(PlainMachine::new(CoreConfig { cpus, spin, dsync, reads_only: false }))
+        }
+        Backend::Glommio => {
             let probe_dir = config.data.clone();
             Machine::Glommio(GlommioMachine::new(GlommioConfig { cpus, spin, dsync, probe_dir }))
         }
@@ -120,13 +122,19 @@ pub(crate) fn of_tool(reads_only: bool) -> Result<PlainMachine> {
 }
 
 /// The hosts that can run here, the default first, each with machines for the floors.
-pub(crate) fn floors() -> Vec<HostEntry> {
+pub(crate) fn floors() -> Vec<BackendEntry> {
     let all = [
-        (Host::Ring, HostEntry::new(Host::Ring.name(), |place| Ok(RingMachine::new(own(place))))),
-        (Host::Glommio, HostEntry::new(Host::Glommio.name(), |place| Ok(glommio(place)))),
-        (Host::Plain, HostEntry::new(Host::Plain.name(), |place| Ok(PlainMachine::new(own(place))))),
+        (
+            Backend::Ring,
+            BackendEntry::new(Backend::Ring.name(), |place| Ok(RingMachine::new(core_config(place)))),
+        ),
+        (Backend::Glommio, BackendEntry::new(Backend::Glommio.name(), |place| Ok(glommio(place)))),
+        (
+            Backend::Plain,
+            BackendEntry::new(Backend::Plain.name(), |place| Ok(PlainMachine::new(core_config(place)))),
+        ),
     ];
-    all.into_iter().filter(|(host, _)| host.check().is_ok()).map(|(_, entry)| entry).collect()
+    all.into_iter().filter(|(backend, _)| backend.check().is_ok()).map(|(_, entry)| entry).collect()
 }
 
 fn spin(place: &Place) -> Duration {
@@ -134,7 +142,7 @@ fn spin(place: &Place) -> Duration {
 }
 
 /// For each of our own hosts.
-fn own(place: &Place) -> CoreConfig {
+fn core_config(place: &Place) -> CoreConfig {
     let (cpus, spin) = (place.cpus.clone(), spin(place));
     CoreConfig { cpus, spin, dsync: DsyncMethod::ODsync, reads_only: false }
 }

@@ -43,7 +43,7 @@ pub(crate) enum Word {
 
 /// A node that runs on threads of its own.
 pub(crate) struct Running {
-    host: machine::Host,
+    backend: machine::Backend,
     handle: Arc<Handle>,
     words: Receiver<Word>,
     work: Arc<Work>,
@@ -136,7 +136,7 @@ pub(crate) fn launch(config: &Config) -> Result<Running> {
             ended
         })
         .map_err(|error| Error::new(Code::LimitReached, format!("no thread for the node: {error}")))?;
-    Ok(Running { host, handle, words, work, thread })
+    Ok(Running { backend: host, handle, words, work, thread })
 }
 
 /// The node's place among others, if it has one.
@@ -283,7 +283,7 @@ fn run(config: &Config) -> Result<Exit> {
     let kafka: Vec<String> = kafka.iter().map(ToString::to_string).collect();
     let kafka = if kafka.is_empty() { String::new() } else { format!(" kafka={}", kafka.join(",")) };
     let http = http.map(|door| format!(" http={}", door.address)).unwrap_or_default();
-    let serving = format!("native={native}{kafka}{http} host={}", running.host.name());
+    let serving = format!("native={native}{kafka}{http} host={}", running.backend.name());
     print::out(&format!("ready {serving} data={}\n", config.data.display()));
     notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {serving}"))]);
     Ok(running.watch(&stop))

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{HOSTS, Node, assert_checks};
+use common::{BACKENDS, Node, assert_checks};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{NewRecord, ProducerSettings, Settings};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -67,8 +67,8 @@ fn consume_all(node: &Node) -> String {
     panic!("nobody is served any more");
 }
 
-fn start(data: &std::path::Path, host: &str) -> Node {
-    Node::start_with(data, 1, &[&format!("host={host}")])
+fn start(data: &std::path::Path, backend: &str) -> Node {
+    Node::start_with(data, 1, &[&format!("host={backend}")])
 }
 
 /// Ends it; it must have said so often that something was refused.
@@ -81,10 +81,10 @@ fn end(node: Node, times: usize) {
 #[test]
 fn idle_connections_that_take_all_descriptors_cost_no_record_and_no_node() {
     const PARTITIONS: u32 = 20;
-    for host in HOSTS {
+    for backend in BACKENDS {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
-        let node = start(&data, host);
+        let node = start(&data, backend);
         node.ok(&["topic", "create", "orders", "--partitions", &PARTITIONS.to_string()]);
         let mut old = producer(&node);
         one_each(&mut old, "orders", PARTITIONS);
@@ -102,19 +102,19 @@ fn idle_connections_that_take_all_descriptors_cost_no_record_and_no_node() {
         drop(idle);
         allow_all(&node);
         let all = consume_all(&node);
-        assert_eq!(all.lines().count(), 21 * PARTITIONS as usize, "{host}");
+        assert_eq!(all.lines().count(), 21 * PARTITIONS as usize, "{backend}");
         end(node, 1);
-        assert_checks(&data, host);
+        assert_checks(&data, backend);
     }
 }
 
 #[test]
 fn more_partitions_than_descriptors_are_written_and_read() {
     const PARTITIONS: u32 = 60;
-    for host in HOSTS {
+    for backend in BACKENDS {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
-        let node = start(&data, host);
+        let node = start(&data, backend);
         node.ok(&["topic", "create", "orders", "--partitions", &PARTITIONS.to_string()]);
         let mut producer = producer(&node);
         one_each(&mut producer, "orders", PARTITIONS);
@@ -123,9 +123,9 @@ fn more_partitions_than_descriptors_are_written_and_read() {
             one_each(&mut producer, "orders", PARTITIONS);
         }
         let all = consume_all(&node);
-        assert_eq!(all.lines().count(), 11 * PARTITIONS as usize, "{host}");
+        assert_eq!(all.lines().count(), 11 * PARTITIONS as usize, "{backend}");
         end(node, 1);
-        assert_checks(&data, host);
+        assert_checks(&data, backend);
     }
 }
 

@@ -9,7 +9,7 @@ mod face;
 #[path = "../../node/tests/common/packed_files.rs"]
 mod packed_files;
 
-use common::{HOSTS, Node, assert_checks, assert_says, flumen, said};
+use common::{BACKENDS, Node, assert_checks, assert_says, flumen, said};
 use flumen_client::blocking::Client;
 use flumen_client::{Record, Settings, SubscriberSettings};
 use packed_files::opened;
@@ -134,8 +134,8 @@ fn directories_of_every_version_open_on_the_real_machine() {
 }
 
 /// Writes 24 MB in large batches to a new topic, kills the node, and finds them again. Gives the bytes that its journals took.
-fn journaled(data: &Path, shards: u16, host: &str, topic: &str) -> u64 {
-    let start = || Node::start_with(data, shards, &[&format!("host={host}"), "segment_bytes=16MiB"]);
+fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
+    let start = || Node::start_with(data, shards, &[&format!("host={backend}"), "segment_bytes=16MiB"]);
     let node = start();
     node.ok(&["topic", "create", topic]);
     let lines: Vec<String> = (0..40).map(|number| format!("{number:03}").repeat(200_000) + "\n").collect();
@@ -157,16 +157,16 @@ fn a_directory_of_the_first_version_keeps_its_format_until_it_is_finalized_and_t
     unpack(&packed, &data);
     let shards = listing.split(' ').nth(1).unwrap().parse().unwrap();
     let features = || ["super.A", "super.B"].map(|copy| read(data.join(copy)).unwrap()[32..40].to_vec());
-    assert!(journaled(&data, shards, HOSTS[0], "before") > 24_000_000);
+    assert!(journaled(&data, shards, BACKENDS[0], "before") > 24_000_000);
     assert_eq!(features(), [[0; 8]; 2], "the first version still opens it");
     for changed in [true, false] {
         let said: Value = serde_json::from_slice(&flumen(&["--json", "finalize", path]).stdout).unwrap();
         assert_eq!(said["changed"], changed);
     }
     assert_eq!(features(), [256u64.to_le_bytes(); 2]);
-    for host in HOSTS {
-        let bytes = journaled(&data, shards, host, host);
-        assert!(bytes < 6_000_000, "{host}: {bytes} bytes");
+    for backend in BACKENDS {
+        let bytes = journaled(&data, shards, backend, backend);
+        assert!(bytes < 6_000_000, "{backend}: {bytes} bytes");
     }
     let node = Node::start_with(&data, shards, &[]);
     for (partition, records) in &records_part(&listing) {

@@ -132,19 +132,19 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
         if !mounted.status.success() {
             return eprintln!("left out: this machine mounts no ext3: {}", said(&mounted));
         }
-        for host in ["ring", "glommio", "plain"] {
-            let data = disk.join("ext3").join(host);
-            let host = format!("host={host}");
-            let node = Node::start_with(&data, 1, &[&host]);
+        for backend in ["ring", "glommio", "plain"] {
+            let data = disk.join("ext3").join(backend);
+            let backend = format!("host={backend}");
+            let node = Node::start_with(&data, 1, &[&backend]);
             node.ok(&["topic", "create", "orders"]);
             node.produce(&["orders"], &numbers(1, 20_000));
             let (status, _, said) = node.terminate();
-            assert!(status.success(), "{host}: {said}");
-            assert_eq!(said.matches("cannot reserve space").count(), 1, "{host}: {said}");
-            assert!(said.contains("ext3"), "{host}: {said}");
-            let node = Node::start_with(&data, 1, &[&host]);
+            assert!(status.success(), "{backend}: {said}");
+            assert_eq!(said.matches("cannot reserve space").count(), 1, "{backend}: {said}");
+            assert!(said.contains("ext3"), "{backend}: {said}");
+            let node = Node::start_with(&data, 1, &[&backend]);
             node.produce(&["orders"], &numbers(20_001, 40_000));
-            assert_eq!(all_of(&node, "orders"), numbers(1, 40_000), "{host}");
+            assert_eq!(all_of(&node, "orders"), numbers(1, 40_000), "{backend}");
             node.kill();
             std::fs::remove_dir_all(&data).unwrap();
         }

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, FLUMEN, HOSTS, Node, said, send_signal, start_command, start_command_with};
+use common::{BACKENDS, Ended, FLUMEN, Node, said, send_signal, start_command, start_command_with};
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
@@ -18,8 +18,8 @@ fn a_node_says_ready_once_and_ends_cleanly_on_sigterm() {
     let node = Node::start(directory.path());
     let kafka = node.kafka();
     let (native, data) = (node.addr.to_string(), directory.path().display());
-    let wanted = |host| format!("ready native={native} kafka={kafka} host={host} data={data}\n");
-    assert!(HOSTS.map(wanted).contains(&node.ready_line), "{}", node.ready_line);
+    let wanted = |backend| format!("ready native={native} kafka={kafka} host={backend} data={data}\n");
+    assert!(BACKENDS.map(wanted).contains(&node.ready_line), "{}", node.ready_line);
     let (status, out, err) = node.terminate();
     assert_eq!(status.code(), Some(0), "{err}");
     assert_eq!(out, "", "nothing stands on standard output but the ready line");
@@ -134,10 +134,10 @@ fn a_missing_mount_is_not_an_empty_node_and_may_still_come() {
     // Some leave a note for whoever looks there.
     fs::create_dir(at("noted")).unwrap();
     fs::write(at("noted/NOT-MOUNTED"), "").unwrap();
-    for host in HOSTS {
+    for backend in BACKENDS {
         for name in ["empty", "noted", "missing"] {
-            let output = refused(&at(name), &["--require-existing", "--host", host]);
-            assert_eq!(output.status.code(), Some(75), "{host}, {name}: {}", said(&output));
+            let output = refused(&at(name), &["--require-existing", "--host", backend]);
+            assert_eq!(output.status.code(), Some(75), "{backend}, {name}: {}", said(&output));
             assert!(said(&output).contains("require_existing"), "{}", said(&output));
         }
     }

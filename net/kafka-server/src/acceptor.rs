@@ -6,7 +6,7 @@ use crate::setup::Setup;
 use crate::share_session::ShareSessions;
 use bytes::BytesMut;
 use flumen_engine::Shard;
-use flumen_io::{Host, Listener, Stream};
+use flumen_io::{IoBackend, Listener, Stream};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,12 +53,12 @@ pub(crate) struct Luggage {
 
 /// Accepts until the listener closes, up to `connections_max` of the whole node. `shard` is one of this core's. `send`
 /// passes a connection on; the count says which one it is.
-pub async fn accept<H: Host>(
-    shard: Rc<Shard<H>>,
-    listener: Rc<H::Listener>,
+pub async fn accept<B: IoBackend>(
+    shard: Rc<Shard<B>>,
+    listener: Rc<B::Listener>,
     setup: Arc<Setup>,
     open: Arc<AtomicUsize>,
-    send: impl Fn(usize, Arrival<H::Parts>),
+    send: impl Fn(usize, Arrival<B::Parts>),
     closing: impl Fn() -> bool,
 ) {
     let (connections_max, mut count) = (shard.limits().connections_max, 0);
@@ -84,7 +84,7 @@ pub async fn accept<H: Host>(
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::warn!(%error, "connections wait: none can be accepted now");
                 }
-                shard.host().sleep(ACCEPT_PAUSE).await;
+                shard.backend().sleep(ACCEPT_PAUSE).await;
             }
         }
     }

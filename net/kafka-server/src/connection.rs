@@ -17,7 +17,7 @@ use flumen_engine::Shard;
 use flumen_engine::figures::{Counters, Stage};
 use flumen_engine::metadata::MetadataView;
 use flumen_io::local::Notify;
-use flumen_io::{Host, Mono, Stream};
+use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::{Code, ShardId};
 use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
@@ -29,10 +29,10 @@ use std::time::Duration;
 const STALL_MOST: Duration = Duration::from_secs(1);
 
 /// One connection.
-pub(crate) struct Connection<H: Host> {
-    pub(crate) server: Rc<Server<H>>,
+pub(crate) struct Connection<B: IoBackend> {
+    pub(crate) server: Rc<Server<B>>,
     pub(crate) setup: Arc<Setup>,
-    pub(crate) stream: H::Stream,
+    pub(crate) stream: B::Stream,
     /// What the client says that it is.
     pub(crate) software: RefCell<String>,
     /// The client id of its last request.
@@ -70,9 +70,9 @@ pub(crate) struct Connection<H: Host> {
     pub(crate) opened: Mono,
 }
 
-impl<H: Host> Connection<H> {
-    pub(crate) fn new(server: Rc<Server<H>>, setup: Arc<Setup>, stream: H::Stream, moves: u32) -> Rc<Self> {
-        let opened = server.host().now();
+impl<B: IoBackend> Connection<B> {
+    pub(crate) fn new(server: Rc<Server<B>>, setup: Arc<Setup>, stream: B::Stream, moves: u32) -> Rc<Self> {
+        let opened = server.backend().now();
         Rc::new(Connection {
             share_sessions: RefCell::default(),
             share_room: RefCell::new(server.session_room()),
@@ -101,12 +101,12 @@ impl<H: Host> Connection<H> {
         })
     }
 
-    pub(crate) fn router(&self) -> &Rc<Router<H>> {
+    pub(crate) fn router(&self) -> &Rc<Router<B>> {
         self.server.router()
     }
 
     /// A shard of this core, for what all shards know alike.
-    pub(crate) fn shard(&self) -> &Rc<Shard<H>> {
+    pub(crate) fn shard(&self) -> &Rc<Shard<B>> {
         self.server.shard()
     }
 
@@ -230,7 +230,7 @@ impl<H: Host> Connection<H> {
     }
 
     async fn write(&self, slices: Vec<Bytes>) -> std::io::Result<Vec<Bytes>> {
-        self.writing_since.set(Some(self.server.host().now()));
+        self.writing_since.set(Some(self.server.backend().now()));
         let bytes = slices.iter().map(Bytes::len).sum();
         let appends = self.outgoing.borrow_mut().take_appends();
         self.writing_bytes.set(bytes);
@@ -241,7 +241,7 @@ impl<H: Host> Connection<H> {
         self.note_active();
         self.drained.notify_all();
         result.map(|()| {
-            let (figures, now) = (self.figures(), self.server.host().now());
+            let (figures, now) = (self.figures(), self.server.backend().now());
             figures.sent(bytes);
             appends.iter().for_each(|durable| figures.staged(Stage::Answer, now.since(*durable)));
             self.outgoing.borrow_mut().give_back(appends);
@@ -250,7 +250,7 @@ impl<H: Host> Connection<H> {
     }
 
     pub(crate) fn note_active(&self) {
-        self.active.set(self.server.host().now());
+        self.active.set(self.server.backend().now());
     }
 
     /// Whether the peer has been silent, or has taken nothing, for longer than the limits allow.

@@ -26,7 +26,7 @@ use crate::{Coded, code_on};
 use bytes::Bytes;
 use flumen_cores::Request;
 use flumen_engine::metadata::{Partition, Topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::messages::TopicName;
 use flumen_kafka::share::Refusal;
@@ -41,7 +41,7 @@ use std::time::Duration;
 const NEWS_WAIT: Duration = Duration::from_secs(3);
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Answers any request but produce.
     pub(crate) async fn answer_to(self: &Rc<Self>, header: Header, body: Bytes) -> Result<Vec<Bytes>> {
         /// Decodes the request, has it handled, and encodes the answer.
@@ -126,7 +126,7 @@ impl<H: Host> Connection<H> {
     }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Where this node has a partition that a request names.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ impl<H: Host> Connection<H> {
     /// Waits until this core knows a topic with so many partitions, and their leaders: the client who had them made may ask here
     /// next. They come by themselves, so what takes long is not waited for.
     async fn hear_of(&self, topic: &str, partitions: usize) {
-        let (host, leaders, node) = (self.server.host(), self.router().leaders(), self.setup.node);
+        let (backend, leaders, node) = (self.server.backend(), self.router().leaders(), self.setup.node);
         let is_led = |partition: &Partition| {
             // Of a group that this node has no replica of it may hear nothing.
             let known = leaders.of(partition.group);
@@ -162,18 +162,18 @@ impl<H: Host> Connection<H> {
             let made = view.topic(topic).filter(|topic| topic.partitions.len() >= partitions);
             made.is_some_and(|topic| topic.partitions.iter().all(is_led))
         };
-        let until = host.now().plus(NEWS_WAIT);
-        while !is_known() && host.now() < until {
-            let _ = timeout(host, LOOK_AGAIN, leaders.changed()).await;
+        let until = backend.now().plus(NEWS_WAIT);
+        while !is_known() && backend.now() < until {
+            let _ = timeout(backend, LOOK_AGAIN, leaders.changed()).await;
         }
     }
 
     /// Waits until this core knows that a topic is gone: the client may make it anew here next.
     async fn hear_no_more_of(&self, topic: TopicId) {
-        let host = self.server.host();
-        let until = host.now().plus(NEWS_WAIT);
-        while self.view().topic_by_id(topic).is_some() && host.now() < until {
-            host.sleep(LOOK_AGAIN).await;
+        let backend = self.server.backend();
+        let until = backend.now().plus(NEWS_WAIT);
+        while self.view().topic_by_id(topic).is_some() && backend.now() < until {
+            backend.sleep(LOOK_AGAIN).await;
         }
     }
 

@@ -3,7 +3,7 @@
 //! connection. It still serves the partitions that it leads.
 
 use crate::connection::Connection;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::Api;
 use flumen_model::GroupId;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use std::time::Duration;
 /// A newer connection stays open. Clients send Metadata first, and could otherwise never reach the partitions that are led here.
 const GRACE: Duration = Duration::from_millis(500);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Closes the connection after a request that another node may be able to serve better.
     pub(crate) fn close_if_isolated(&self, api: Api) {
         let is_isolated = source_of(api).is_some_and(|group| self.router().leaders().is_unreachable(group));
-        if is_isolated && self.server.host().now().since(self.opened) > GRACE {
+        if is_isolated && self.server.backend().now().since(self.opened) > GRACE {
             let (peer, api) = (self.stream.peer_addr(), api.row().name);
             tracing::debug!(%peer, api, "closed a Kafka connection: this node reaches no majority");
             self.close();

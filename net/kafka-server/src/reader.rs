@@ -4,7 +4,7 @@
 use crate::budget::Share;
 use crate::connection::Connection;
 use bytes::{Buf, Bytes, BytesMut};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::request::{Frame, LENGTH_BYTES, Opened, open};
 use flumen_kafka::{Api, Header};
 use flumen_model::{Code, Result};
@@ -20,7 +20,7 @@ const RECEIVE_BYTES_MIN: usize = 4 * 1024;
 const AT_ONCE_BYTES: usize = 2 * 1024 * 1024;
 const GROWTH: usize = 4;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Reads on behind what was received elsewhere, until the peer ends, lies or is closed, or the connection leaves.
     pub(crate) async fn run_reader(self: Rc<Self>, received: BytesMut) {
         if let Err(error) = self.read_all(received).await {
@@ -69,14 +69,15 @@ impl<H: Host> Connection<H> {
                         // A client that reads no responses must not hold the memory while it waits.
                         self.wait_room().await;
                         share = Some(budget.take(bytes).await);
-                        self.receiving_since.set(Some(self.server.host().now()));
+                        self.receiving_since.set(Some(self.server.backend().now()));
                     }
                     reserve(
                         &mut received,
                         if share.is_some() { bytes } else { bytes.min(RECEIVE_BYTES) },
                         usual,
                     );
-                    self.awaited.replace(share.as_ref().map(|_| (self.server.host().now(), budget.clone())));
+                    self.awaited
+                        .replace(share.as_ref().map(|_| (self.server.backend().now(), budget.clone())));
                     let (read, buf) = self.stream.read(std::mem::take(&mut received)).await;
                     self.awaited.take();
                     received = buf;

@@ -7,7 +7,7 @@ use crate::session::Session;
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_model::Code;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -19,25 +19,25 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 const SWEEP_CONTENDED_EVERY: Duration = Duration::from_millis(250);
 
 /// Serves one core's connections.
-pub struct Server<H: Host> {
-    router: Rc<Router<H>>,
-    shard: Rc<Shard<H>>,
+pub struct Server<B: IoBackend> {
+    router: Rc<Router<B>>,
+    shard: Rc<Shard<B>>,
     /// Takes a connection to another core.
-    pass_on: Box<dyn Fn(usize, Arrival<H::Parts>)>,
+    pass_on: Box<dyn Fn(usize, Arrival<B::Parts>)>,
     budgets: Budgets,
     /// How many fetch sessions there ever were.
     sessions: Cell<i32>,
-    connections: RefCell<Vec<Weak<Connection<H>>>>,
+    connections: RefCell<Vec<Weak<Connection<B>>>>,
     closing: Cell<bool>,
 }
 
-impl<H: Host> Server<H> {
+impl<B: IoBackend> Server<B> {
     /// A server without connections, on a core that has `shard` among its own. `pass_on` takes a connection to another core.
     pub fn new(
-        router: Rc<Router<H>>,
-        shard: Rc<Shard<H>>,
-        pass_on: impl Fn(usize, Arrival<H::Parts>) + 'static,
-    ) -> Rc<Server<H>> {
+        router: Rc<Router<B>>,
+        shard: Rc<Shard<B>>,
+        pass_on: impl Fn(usize, Arrival<B::Parts>) + 'static,
+    ) -> Rc<Server<B>> {
         let budgets = Budgets::new(shard.limits());
         Rc::new(Server {
             router,
@@ -50,15 +50,15 @@ impl<H: Host> Server<H> {
         })
     }
 
-    pub(crate) fn host(&self) -> &H {
-        self.shard.host()
+    pub(crate) fn backend(&self) -> &B {
+        self.shard.backend()
     }
 
-    pub(crate) fn router(&self) -> &Rc<Router<H>> {
+    pub(crate) fn router(&self) -> &Rc<Router<B>> {
         &self.router
     }
 
-    pub(crate) fn shard(&self) -> &Rc<Shard<H>> {
+    pub(crate) fn shard(&self) -> &Rc<Shard<B>> {
         &self.shard
     }
 
@@ -84,7 +84,7 @@ impl<H: Host> Server<H> {
     }
 
     /// Takes over connections until the queue closes.
-    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Arrival<H::Parts>>) {
+    pub async fn run(self: Rc<Self>, incoming: LocalQueue<Arrival<B::Parts>>) {
         while let Some(arrival) = incoming.pop().await {
             if !self.closing.get() {
                 self.serve(arrival);
@@ -92,10 +92,10 @@ impl<H: Host> Server<H> {
         }
     }
 
-    fn serve(self: &Rc<Self>, arrival: Arrival<H::Parts>) {
+    fn serve(self: &Rc<Self>, arrival: Arrival<B::Parts>) {
         let Arrival { parts, setup, seat, luggage } = arrival;
         let Luggage { received, software, client, moves, session, share_sessions } = luggage;
-        let stream = match self.host().adopt(parts) {
+        let stream = match self.backend().adopt(parts) {
             Ok(stream) => stream,
             Err(error) => return tracing::warn!(%error, "a connection was lost on its way to its core"),
         };
@@ -107,9 +107,9 @@ impl<H: Host> Server<H> {
         connection.share_room.borrow_mut().resize(share_sessions.bytes());
         connection.share_sessions.replace(share_sessions);
         self.connections.borrow_mut().push(Rc::downgrade(&connection));
-        drop(self.host().spawn(connection.clone().run_reader(received)));
+        drop(self.backend().spawn(connection.clone().run_reader(received)));
         let this = self.clone();
-        drop(self.host().spawn(async move {
+        drop(self.backend().spawn(async move {
             connection.clone().run_writer().await;
             let leaving = connection.leaving.take();
             // Whoever still had it would keep the socket here, and it would be closed with him.
@@ -125,9 +125,9 @@ impl<H: Host> Server<H> {
         while !self.closing.get() {
             let pause =
                 if self.budgets.is_receiving_contended() { SWEEP_CONTENDED_EVERY } else { SWEEP_EVERY };
-            let due = self.host().now().plus(pause);
-            self.host().sleep(pause).await;
-            let now = self.host().now();
+            let due = self.backend().now().plus(pause);
+            self.backend().sleep(pause).await;
+            let now = self.backend().now();
             // After a stall of this core, bytes may have arrived that are not read yet.
             let is_on_time = now.since(due) < SWEEP_CONTENDED_EVERY;
             self.connections.borrow_mut().retain(|connection| match connection.upgrade() {

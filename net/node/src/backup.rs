@@ -13,7 +13,7 @@ use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, Original};
 use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::positions::Positions;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::GroupState;
 use flumen_log::journal::{JournalSpec, sparse};
 use flumen_log::superblock::Superblock;
@@ -55,19 +55,23 @@ impl Made {
 ///
 /// # Errors
 /// The directory holds something else; or the original's, or the disk's. What was copied before stays.
-pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl Original) -> Result<Made> {
-    let _lock = take(host, config).await.map_err(|error| in_use(config, error))?;
-    let moment = UnixMillis(host.wall_ms());
+pub async fn back_up<B: IoBackend>(
+    backend: &B,
+    config: &NodeConfig,
+    original: &mut impl Original,
+) -> Result<Made> {
+    let _lock = take(backend, config).await.map_err(|error| in_use(config, error))?;
+    let moment = UnixMillis(backend.wall_ms());
     let positions = image(original, GroupId::POSITIONS).await?;
     let committed = Positions::restore(&positions.machine)?;
     let metadata = image(original, GroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
-    let superblock = superblock(host, config, of).await?;
+    let superblock = superblock(backend, config, of).await?;
     let alone = machine.alone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), GroupState { machine: alone.snapshot(), ..metadata });
     let mut made = Made { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
-    let shards = open_shards(host, config, &superblock).await?;
+    let shards = open_shards(backend, config, &superblock).await?;
     let (mut images, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
     for placed in view.partitions() {
         let (group, shard) = (placed.group, usize::from(placed.shard().0));
@@ -113,9 +117,9 @@ pub async fn back_up<H: Host>(host: &H, config: &NodeConfig, original: &mut impl
     };
     first.write(Box::pin(all)).await?;
     for journal in journal_specs(config, &superblock) {
-        sparse::shrink(host, &journal).await?;
+        sparse::shrink(backend, &journal).await?;
     }
-    Label { of, moment: Some(moment), missing: made.missing.len() }.finish(host, &config.data).await?;
+    Label { of, moment: Some(moment), missing: made.missing.len() }.finish(backend, &config.data).await?;
     Ok(made)
 }
 
@@ -128,16 +132,16 @@ fn features(view: &MetadataView, committed: &Positions) -> impl Iterator<Item = 
         .chain(committed.has_group_settings().then_some(Feature::GroupSettings))
 }
 
-async fn open_shards<H: Host>(
-    host: &H,
+async fn open_shards<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     superblock: &Superblock,
-) -> Result<Vec<BackupShard<H>>> {
+) -> Result<Vec<BackupShard<B>>> {
     let mut shards = Vec::new();
     for shard in (0..superblock.shards).map(ShardId) {
         let spec = shard_spec(&config.data, superblock, shard, &config.limits);
-        sparse::extend(host, &spec.journal_spec()).await?;
-        shards.push(BackupShard::open(host, spec).await?);
+        sparse::extend(backend, &spec.journal_spec()).await?;
+        shards.push(BackupShard::open(backend, spec).await?);
     }
     Ok(shards)
 }
@@ -156,16 +160,16 @@ fn in_use(config: &NodeConfig, error: Error) -> Error {
 }
 
 /// That of a new directory, or of an earlier backup of the same original.
-async fn superblock<H: Host>(host: &H, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
-    let Some(found) = Superblock::load(host, &config.data).await? else {
-        label::begin(host, &config.data).await?;
+async fn superblock<B: IoBackend>(backend: &B, config: &NodeConfig, of: Uuid) -> Result<Superblock> {
+    let Some(found) = Superblock::load(backend, &config.data).await? else {
+        label::begin(backend, &config.data).await?;
         let create = async |journals: &[JournalSpec]| {
             for journal in journals {
-                sparse::create(host, journal).await?;
+                sparse::create(backend, journal).await?;
             }
             Ok(())
         };
-        return format(host, config, Label { of, moment: None, missing: 0 }.name(), create).await;
+        return format(backend, config, Label { of, moment: None, missing: 0 }.name(), create).await;
     };
     let data = config.data.display();
     let why = match Label::of(&found) {

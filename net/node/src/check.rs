@@ -5,7 +5,7 @@ use crate::backup::Label;
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
-use flumen_io::{Host, Lock, Machine};
+use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::journal::ScanReport;
 use flumen_log::segment::{ReadBudget, SegmentDamage, Visitor};
 use flumen_log::superblock::Superblock;
@@ -83,17 +83,17 @@ pub struct Report {
 /// # Errors
 /// A running node has the directory, it holds none, or it is of a newer format. Damage is no error.
 pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Report> {
-    on_one_core(machine, |host| async move { check_directory(&host, &data, &limits).await })
+    on_one_core(machine, |backend| async move { check_directory(&backend, &data, &limits).await })
 }
 
 /// Checks a directory.
 ///
 /// # Errors
 /// As [`check`].
-pub async fn check_directory<H: Host>(host: &H, data: &Path, limits: &Limits) -> Result<Report> {
-    let lock = lock_if_writable(host, data).await?;
+pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Limits) -> Result<Report> {
+    let lock = lock_if_writable(backend, data).await?;
     let (superblock, damaged_copies) =
-        Superblock::read(host, data).await?.ok_or_else(|| holds_no_node(data))?;
+        Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
     for name in damaged_copies {
         tracing::warn!(copy = name, "a copy of the superblock is damaged: the next start writes it again");
     }
@@ -106,25 +106,25 @@ pub async fn check_directory<H: Host>(host: &H, data: &Path, limits: &Limits) ->
     let mut view = MetadataView::default();
     let node = superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node);
     for id in (0..superblock.shards).map(ShardId) {
-        let found = inspect(host, shard_spec(data, &superblock, id, limits)).await?;
+        let found = inspect(backend, shard_spec(data, &superblock, id, limits)).await?;
         if id.0 == 0 {
             view = found.view.clone();
             report.topics = view.topic_count();
         }
         add_journal(&mut report, &found.report);
         let journal_dir = shard_spec(data, &superblock, id, limits).journal_spec().dir;
-        add_groups(host, &mut report, &view, (node, id), found, limits, journal_dir).await;
+        add_groups(backend, &mut report, &view, (node, id), found, limits, journal_dir).await;
     }
     report.partitions.sort_by_key(|partition| partition.group);
     Ok(report)
 }
 
 /// Takes the directory's lock; none where no file can be written.
-async fn lock_if_writable<H: Host>(host: &H, data: &Path) -> Result<Option<Lock>> {
-    match host.lock(&data.join("lock")).await {
+async fn lock_if_writable<B: IoBackend>(backend: &B, data: &Path) -> Result<Option<Lock>> {
+    match backend.lock(&data.join("lock")).await {
         Ok(lock) => Ok(Some(lock)),
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(None),
-        Err(_) => lock(host, data).await.map(Some),
+        Err(_) => lock(backend, data).await.map(Some),
     }
 }
 
@@ -142,12 +142,12 @@ fn add_journal(report: &mut Report, scan: &ScanReport) {
     }
 }
 
-async fn add_groups<H: Host>(
-    host: &H,
+async fn add_groups<B: IoBackend>(
+    backend: &B,
     report: &mut Report,
     view: &MetadataView,
     (node, shard): (NodeId, ShardId),
-    found: Inspected<H>,
+    found: Inspected<B>,
     limits: &Limits,
     journal_dir: PathBuf,
 ) {
@@ -165,7 +165,7 @@ async fn add_groups<H: Host>(
         if let Some(segments) = log.segments() {
             let owner = (partition.topic.clone(), partition.partition);
             let mut collector = Collector { owner, damage: &mut report.damage, lost: &mut partition.lost };
-            segments.verify_from(host, &budget, partition.log_start, &mut collector).await;
+            segments.verify_from(backend, &budget, partition.log_start, &mut collector).await;
             found.unread.get(&log.group()).into_iter().for_each(|damage| collector.damaged(damage.clone()));
         }
         note_lost(&mut partition);
@@ -220,7 +220,7 @@ fn add_known(report: &mut Report, partition: &PartitionReport, journal_dir: &Pat
     }
 }
 
-fn partition_report<H: Host>(topic: &str, shard: ShardId, log: &Rc<GroupLog<H>>) -> PartitionReport {
+fn partition_report<B: IoBackend>(topic: &str, shard: ShardId, log: &Rc<GroupLog<B>>) -> PartitionReport {
     let state = log.state();
     PartitionReport {
         topic: topic.to_string(),

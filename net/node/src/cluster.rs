@@ -6,7 +6,7 @@ use crate::directory::shard_spec;
 use crate::peers::PeerSide;
 use crate::{Advertised, NodeConfig};
 use flumen_engine::metadata::Address;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_KNOWN, FEATURES_OF_MEMBERS, Member, Superblock};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_peers::{Identity, Roster, Secret, introduce, recognize};
@@ -55,8 +55,8 @@ impl ClusterConfig {
 
 /// Where others reach what listens there.
 pub(crate) fn reached(told: Option<&Advertised>, at: SocketAddr) -> Address {
-    let host = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
-    Address { host, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
+    let backend = told.map_or_else(|| at.ip().to_string(), |told| told.host.clone());
+    Address { host: backend, port: told.and_then(|told| told.port).unwrap_or(at.port()) }
 }
 
 /// What a node says of itself to others.
@@ -82,17 +82,17 @@ pub(crate) fn cluster_id(superblock: &Superblock) -> uuid::Uuid {
 ///
 /// # Errors
 /// It belongs elsewhere, or `is_over` says that the node ends meanwhile.
-pub(crate) async fn join<H: Host>(
-    host: &H,
+pub(crate) async fn join<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     cluster: &ClusterConfig,
-    peers: &PeerSide<H>,
+    peers: &PeerSide<B>,
     superblock: Superblock,
     is_over: impl Fn() -> bool,
 ) -> Result<Superblock> {
     let is_founder = cluster.members.is_empty() && cluster.join.is_empty();
     if superblock.member.is_none() && !is_founder {
-        refuse_used(host, config, &superblock).await?;
+        refuse_used(backend, config, &superblock).await?;
     }
     let (id, member) = match &superblock.member {
         // Looks only whether it is started as who it is.
@@ -110,23 +110,23 @@ pub(crate) async fn join<H: Host>(
             superblock.directory_id,
             Member { node: NodeId::FIRST, known: vec![(NodeId::FIRST, superblock.directory_id)] },
         ),
-        None if cluster.join.is_empty() => meet(host, cluster, peers.roster(), is_over).await?,
+        None if cluster.join.is_empty() => meet(backend, cluster, peers.roster(), is_over).await?,
         None => {
-            let (node, roll) = crate::join::apply(host, cluster, peers.roster(), is_over).await?;
+            let (node, roll) = crate::join::apply(backend, cluster, peers.roster(), is_over).await?;
             let id = roll.cluster;
             peers.hear(roll);
             (id, Member { node, known: Vec::new() })
         }
     };
-    Superblock::join(host, &config.data, id, &member).await?;
-    let joined = Superblock::load(host, &config.data).await?;
+    Superblock::join(backend, &config.data, id, &member).await?;
+    let joined = Superblock::load(backend, &config.data).await?;
     joined.ok_or_else(|| Error::new(Code::LogFailed, "the superblock is gone that was there a moment ago"))
 }
 
 /// A node that was alone has metadata of its own, which the others would never agree with.
-async fn refuse_used<H: Host>(host: &H, config: &NodeConfig, superblock: &Superblock) -> Result<()> {
+async fn refuse_used<B: IoBackend>(backend: &B, config: &NodeConfig, superblock: &Superblock) -> Result<()> {
     let spec = shard_spec(&config.data, superblock, ShardId(0), &config.limits);
-    if flumen_engine::inspect(host, spec).await?.groups.is_empty() {
+    if flumen_engine::inspect(backend, spec).await?.groups.is_empty() {
         return Ok(());
     }
     let message = format!(
@@ -138,15 +138,15 @@ async fn refuse_used<H: Host>(host: &H, config: &NodeConfig, superblock: &Superb
 }
 
 /// Waits until all nodes have said who they are, and gives the cluster that they are.
-async fn meet<H: Host>(
-    host: &H,
+async fn meet<B: IoBackend>(
+    backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     is_over: impl Fn() -> bool,
 ) -> Result<(uuid::Uuid, Member)> {
     for tried in 0u32.. {
-        let met = match meet_all(host, cluster, roster).await {
-            Ok(met) => settle(host, roster, met).await,
+        let met = match meet_all(backend, cluster, roster).await {
+            Ok(met) => settle(backend, roster, met).await,
             Err(error) => Err(error),
         };
         match met {
@@ -159,21 +159,21 @@ async fn meet<H: Host>(
         if is_over() {
             return Err(Error::new(Code::Closed, "the node was told to end"));
         }
-        host.sleep(MEET_AGAIN).await;
+        backend.sleep(MEET_AGAIN).await;
     }
     unreachable!("it is tried for ever")
 }
 
 /// Asks all others who they are, one after the other.
-pub(crate) async fn meet_all<H: Host>(
-    host: &H,
+pub(crate) async fn meet_all<B: IoBackend>(
+    backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
 ) -> Result<BTreeMap<NodeId, (SocketAddr, Identity)>> {
     let mut met = BTreeMap::new();
     for (&node, at) in cluster.members.iter().filter(|(node, _)| Some(**node) != cluster.node) {
         let introduce_at = async |address| {
-            let who = introduce(host, roster, address).await.map_err(|error| {
+            let who = introduce(backend, roster, address).await.map_err(|error| {
                 Error::new(error.code, format!("node {node} at {}:{}: {}", at.host, at.port, error.message))
             })?;
             if who.node != Some(node) || who.directory == roster.me().directory {
@@ -190,8 +190,8 @@ pub(crate) async fn meet_all<H: Host>(
 
 /// All are there. The cluster has the id of its first node's directory, unless some of them know it by another already: then
 /// they have to know this node too. If it has lost its disk they will, since they have heard now who it is.
-async fn settle<H: Host>(
-    host: &H,
+async fn settle<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     met: BTreeMap<NodeId, (SocketAddr, Identity)>,
 ) -> Result<(uuid::Uuid, Member)> {
@@ -203,7 +203,7 @@ async fn settle<H: Host>(
     let id = met.values().find_map(|(_, who)| who.cluster).unwrap_or(born);
     let mut is_later = false;
     for (address, _) in met.values().filter(|(_, who)| who.cluster.is_some()) {
-        is_later |= recognize(host, roster, *address, id).await?;
+        is_later |= recognize(backend, roster, *address, id).await?;
     }
     if is_later {
         known.remove(&node);

@@ -3,7 +3,7 @@
 
 use crate::NodeConfig;
 use crate::backup::label;
-use flumen_io::{Host, Lock, Machine};
+use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::ShardLogSpec;
 use flumen_log::journal::{self, JournalSpec};
 use flumen_log::superblock::{FORMAT_VERSION, Feature, Superblock};
@@ -79,22 +79,22 @@ pub(crate) fn failed(doing: &str, path: &Path, error: &io::Error) -> Error {
 ///
 /// # Errors
 /// Another node has it, it holds something else, it is of a newer format, or the disk says no.
-pub async fn open_directory<H: Host>(
-    host: &H,
+pub async fn open_directory<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     progress: impl FnMut(u64, u64),
 ) -> Result<Found> {
-    let lock = take(host, config).await?;
-    open_taken(host, config, lock, progress).await
+    let lock = take(backend, config).await?;
+    open_taken(backend, config, lock, progress).await
 }
 
 /// Takes the directory for this node. One that is no place for it is refused, and left as it is.
 ///
 /// # Errors
 /// Another node has it, or it holds something else, or it should hold a node and does not.
-pub(crate) async fn take<H: Host>(host: &H, config: &NodeConfig) -> Result<Lock> {
+pub(crate) async fn take<B: IoBackend>(backend: &B, config: &NodeConfig) -> Result<Lock> {
     let data = &config.data;
-    let names = match host.list_dir(data).await {
+    let names = match backend.list_dir(data).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => names_of(listed.map_err(|error| failed("cannot list", data, &error))?),
     };
@@ -104,35 +104,36 @@ pub(crate) async fn take<H: Host>(host: &H, config: &NodeConfig) -> Result<Lock>
             return Err(no_node(data, names.iter().any(|name| name.starts_with("shard-"))));
         }
         refuse_foreign(data, &names)?;
-        host.create_dir_all(data).await.map_err(|error| failed("cannot create", data, &error))?;
+        backend.create_dir_all(data).await.map_err(|error| failed("cannot create", data, &error))?;
     }
-    lock(host, data).await
+    lock(backend, data).await
 }
 
 /// Reads what the directory says about itself, or formats a new one.
 ///
 /// # Errors
 /// As [`open_directory`].
-pub(crate) async fn open_taken<H: Host>(
-    host: &H,
+pub(crate) async fn open_taken<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     lock: Lock,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Found> {
     let data = &config.data;
-    let entries = host.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
+    let entries = backend.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
     label::refuse_unfinished(data, &names_of(entries))?;
-    let existing = Superblock::load(host, &config.data).await?;
+    let existing = Superblock::load(backend, &config.data).await?;
     let is_new = existing.is_none();
     let mut superblock = match existing {
         Some(superblock) => superblock,
         None if config.require_existing => return Err(no_node(&config.data, true)),
         None => {
-            let create = async |specs: &[JournalSpec]| journal::format_all(host, specs, &mut progress).await;
-            format(host, config, String::new(), create).await?
+            let create =
+                async |specs: &[JournalSpec]| journal::format_all(backend, specs, &mut progress).await;
+            format(backend, config, String::new(), create).await?
         }
     };
-    label::restore(host, config, &mut superblock, progress).await?;
+    label::restore(backend, config, &mut superblock, progress).await?;
     Ok(Found { superblock, is_new, lock })
 }
 
@@ -156,9 +157,9 @@ fn no_node(data: &Path, was_begun: bool) -> Error {
 ///
 /// # Errors
 /// [`Code::Busy`] when another process has it.
-pub(crate) async fn lock<H: Host>(host: &H, data: &Path) -> Result<Lock> {
+pub(crate) async fn lock<B: IoBackend>(backend: &B, data: &Path) -> Result<Lock> {
     let path = data.join("lock");
-    host.lock(&path).await.map_err(|error| match error.kind() {
+    backend.lock(&path).await.map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => Error::new(
             Code::Busy,
             format!(
@@ -179,15 +180,15 @@ pub(crate) fn holds_no_node(data: &Path) -> Error {
 ///
 /// # Errors
 /// The work's, or the machine does not start.
-pub fn on_one_core<M, T, F>(machine: M, work: impl FnOnce(M::Host) -> F + Send + 'static) -> Result<T>
+pub fn on_one_core<M, T, F>(machine: M, work: impl FnOnce(M::Backend) -> F + Send + 'static) -> Result<T>
 where
     M: Machine,
     T: Send + 'static,
     F: Future<Output = Result<T>> + 'static,
 {
     let (say, hear) = channel();
-    let main = move |host| async move {
-        let _ = say.send(work(host).await);
+    let main = move |backend| async move {
+        let _ = say.send(work(backend).await);
     };
     machine
         .run(vec![main])
@@ -200,12 +201,12 @@ where
 /// # Errors
 /// A running node has the directory, it holds none, or the disk.
 pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
-    on_one_core(machine, |host| async move {
+    on_one_core(machine, |backend| async move {
         // Before the lock, which would leave a file in somebody else's directory.
-        Superblock::read(&host, &data).await?.ok_or_else(|| holds_no_node(&data))?;
-        let _lock = lock(&host, &data).await?;
-        let had = Superblock::load(&host, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
-        Superblock::take_on(&host, &data, Feature::WriteOnce).await.map(|()| !had)
+        Superblock::read(&backend, &data).await?.ok_or_else(|| holds_no_node(&data))?;
+        let _lock = lock(&backend, &data).await?;
+        let had = Superblock::load(&backend, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
+        Superblock::take_on(&backend, &data, Feature::WriteOnce).await.map(|()| !had)
     })
 }
 
@@ -231,13 +232,13 @@ fn refuse_foreign(data: &Path, names: &[String]) -> Result<()> {
     }
 }
 
-pub(crate) async fn format<H: Host>(
-    host: &H,
+pub(crate) async fn format<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     node_name: String,
     create_journals: impl AsyncFnOnce(&[JournalSpec]) -> Result<()>,
 ) -> Result<Superblock> {
-    let bits = (u128::from(host.entropy()) << 64) | u128::from(host.entropy());
+    let bits = (u128::from(backend.entropy()) << 64) | u128::from(backend.entropy());
     let journal_bytes = config.limits.journal_bytes;
     let superblock = Superblock {
         sequence: 1,
@@ -251,29 +252,33 @@ pub(crate) async fn format<H: Host>(
         shards: config.shards.max(1),
         journal_files: JOURNAL_FILES as u32,
         journal_file_bytes: journal_bytes / (JOURNAL_FILES * BLOCK_BYTES) as u64 * BLOCK_BYTES as u64,
-        created_ms: host.wall_ms(),
+        created_ms: backend.wall_ms(),
         member: None,
     };
     tracing::info!(data = %config.data.display(), shards = superblock.shards, journal_bytes, "formatting a new directory");
-    discard_others(host, config, &superblock).await?;
+    discard_others(backend, config, &superblock).await?;
     create_journals(&journal_specs(config, &superblock)).await?;
-    host.sync_dir(&config.data).await.map_err(|error| failed("cannot sync", &config.data, &error))?;
-    sync_above(host, &config.data).await?;
+    backend.sync_dir(&config.data).await.map_err(|error| failed("cannot sync", &config.data, &error))?;
+    sync_above(backend, &config.data).await?;
     // Last: a directory that has it is a node's.
-    superblock.create(host, &config.data).await?;
+    superblock.create(backend, &config.data).await?;
     Ok(superblock)
 }
 
 /// Removes what a formatting that was cut off left of shards that this one does not have.
-async fn discard_others<H: Host>(host: &H, config: &NodeConfig, superblock: &Superblock) -> Result<()> {
+async fn discard_others<B: IoBackend>(
+    backend: &B,
+    config: &NodeConfig,
+    superblock: &Superblock,
+) -> Result<()> {
     let data = &config.data;
-    let entries = host.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
+    let entries = backend.list_dir(data).await.map_err(|error| failed("cannot list", data, &error))?;
     let shards = names_of(entries).into_iter().filter_map(|name| name.strip_prefix("shard-")?.parse().ok());
     for shard in shards.filter(|shard| *shard >= superblock.shards).map(ShardId) {
         let journal = shard_spec(data, superblock, shard, &config.limits).journal_spec();
-        journal::discard(host, &journal).await?;
+        journal::discard(backend, &journal).await?;
         for dir in [&journal.dir, &shard_dir(data, shard)] {
-            match host.remove_dir(dir).await {
+            match backend.remove_dir(dir).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(failed("cannot remove", dir, &error));
                 }
@@ -285,11 +290,11 @@ async fn discard_others<H: Host>(host: &H, config: &NodeConfig, superblock: &Sup
 }
 
 /// Makes the directory's own name durable, and those above it.
-async fn sync_above<H: Host>(host: &H, data: &Path) -> Result<()> {
+async fn sync_above<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     for parent in data.ancestors().skip(1) {
         // A relative path begins in the working directory.
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-        match host.sync_dir(parent).await {
+        match backend.sync_dir(parent).await {
             // What cannot be opened or flushed as a matter of principle was not written by us either: a directory
             // that we made lies on the filesystem of its parent.
             Err(error) if is_refusal(&error) => {

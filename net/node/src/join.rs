@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, Join, Member, MetadataView, NodeState, Reshape};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Kind, NodeId, Result};
 use flumen_peers::{Identity, Roster, inquire};
 use rkyv::rancor::Failure;
@@ -87,14 +87,14 @@ fn unreadable(_: Failure) -> Error {
 }
 
 /// Answers the inquiries of other nodes.
-pub(crate) struct InquiryHandler<H: Host> {
+pub(crate) struct InquiryHandler<B: IoBackend> {
     pub(crate) cluster: ClusterConfig,
-    pub(crate) peers: Weak<PeerSide<H>>,
-    pub(crate) shard: Weak<Shard<H>>,
-    pub(crate) router: Weak<Router<H>>,
+    pub(crate) peers: Weak<PeerSide<B>>,
+    pub(crate) shard: Weak<Shard<B>>,
+    pub(crate) router: Weak<Router<B>>,
 }
 
-impl<H: Host> InquiryHandler<H> {
+impl<B: IoBackend> InquiryHandler<B> {
     pub(crate) async fn answer(self: Rc<Self>, who: Identity, question: Bytes) -> Vec<u8> {
         let said = match rkyv::from_bytes::<Address, Failure>(&question) {
             Ok(address) => self.admit(who, address).await,
@@ -129,7 +129,7 @@ impl<H: Host> InquiryHandler<H> {
             Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}
             Some(_) if is_out(&view, id) => return Ok(Said::Removed),
             // It cannot announce its address before the controller reaches it. The response must not wait for a controller.
-            Some(_) if is_elsewhere && view.has_moves() => drop(shard.host().spawn(join)),
+            Some(_) if is_elsewhere && view.has_moves() => drop(shard.backend().spawn(join)),
             Some(_) => {}
         }
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
@@ -140,15 +140,15 @@ impl<H: Host> InquiryHandler<H> {
     }
 }
 
-async fn ask<H: Host>(
-    host: &H,
+async fn ask<B: IoBackend>(
+    backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     address: SocketAddr,
 ) -> Result<(Identity, Said)> {
     let question =
         rkyv::to_bytes::<Failure>(&cluster.own_address()).expect("memory takes whatever it is given");
-    let (who, answer) = inquire(host, roster, address, &question).await?;
+    let (who, answer) = inquire(backend, roster, address, &question).await?;
     Ok((who, rkyv::from_bytes::<Said, Failure>(&answer).map_err(unreadable)?))
 }
 
@@ -156,15 +156,15 @@ async fn ask<H: Host>(
 ///
 /// # Errors
 /// The cluster refuses for a reason that no time mends, or `is_over` says that the node ends.
-pub(crate) async fn apply<H: Host>(
-    host: &H,
+pub(crate) async fn apply<B: IoBackend>(
+    backend: &B,
     cluster: &ClusterConfig,
     roster: &Roster,
     is_over: impl Fn() -> bool,
 ) -> Result<(NodeId, Roll)> {
     for (tried, at) in cluster.join.iter().cycle().enumerate().take_while(|_| !is_over()) {
         // A name may stand for several nodes, of which only some can admit this one yet.
-        let apply_at = async |address| match ask(host, cluster, roster, address).await?.1 {
+        let apply_at = async |address| match ask(backend, cluster, roster, address).await?.1 {
             Said::Refused(error) => Err(error),
             said => Ok(said),
         };
@@ -183,26 +183,33 @@ pub(crate) async fn apply<H: Host>(
             }
             _ => {}
         }
-        host.sleep(JOIN_AGAIN).await;
+        backend.sleep(JOIN_AGAIN).await;
     }
     Err(Error::new(Code::Closed, "the node was told to end"))
 }
 
 /// Sends inquiries whenever this node may be out of date. Ends the node when it belongs to the cluster no more.
-pub(crate) struct Inquirer<H: Host> {
-    host: H,
+pub(crate) struct Inquirer<B: IoBackend> {
+    backend: B,
     common: Common,
-    peers: Rc<PeerSide<H>>,
-    shard: Weak<Shard<H>>,
+    peers: Rc<PeerSide<B>>,
+    shard: Weak<Shard<B>>,
     /// Addresses from the latest response that the metadata here do not have. They count only once a node answers there.
     hints: RefCell<Vec<Address>>,
     /// Why the node must end, once a response has shown it.
     fatal: RefCell<Option<String>>,
 }
 
-impl<H: Host> Inquirer<H> {
-    pub(crate) fn new(host: H, common: Common, peers: Rc<PeerSide<H>>, shard: Weak<Shard<H>>) -> Rc<Self> {
-        Rc::new(Inquirer { host, common, peers, shard, hints: RefCell::default(), fatal: RefCell::default() })
+impl<B: IoBackend> Inquirer<B> {
+    pub(crate) fn new(backend: B, common: Common, peers: Rc<PeerSide<B>>, shard: Weak<Shard<B>>) -> Rc<Self> {
+        Rc::new(Inquirer {
+            backend,
+            common,
+            peers,
+            shard,
+            hints: RefCell::default(),
+            fatal: RefCell::default(),
+        })
     }
 
     /// Sends at most one periodic inquiry a second, to one candidate after the other, until the node ends.
@@ -223,10 +230,10 @@ impl<H: Host> Inquirer<H> {
             drop(shard);
             if !targets.is_empty() {
                 // In the background: an old address may drop packets, and must not delay the other candidates.
-                drop(self.host.spawn(self.clone().inquire(targets[asked % targets.len()], view)));
+                drop(self.backend.spawn(self.clone().inquire(targets[asked % targets.len()], view)));
                 asked += 1;
             }
-            self.host.sleep(LOOK_EVERY).await;
+            self.backend.sleep(LOOK_EVERY).await;
         }
     }
 
@@ -234,7 +241,7 @@ impl<H: Host> Inquirer<H> {
     fn targets(
         &self,
         cluster: &ClusterConfig,
-        shard: &Shard<H>,
+        shard: &Shard<B>,
         view: &MetadataView,
         turn: usize,
     ) -> Vec<SocketAddr> {
@@ -258,7 +265,7 @@ impl<H: Host> Inquirer<H> {
 
     async fn inquire(self: Rc<Self>, address: SocketAddr, view: MetadataView) {
         let Some(cluster) = &self.common.config.cluster else { return };
-        let Ok((who, said)) = ask(&self.host, cluster, self.peers.roster(), address).await else { return };
+        let Ok((who, said)) = ask(&self.backend, cluster, self.peers.roster(), address).await else { return };
         let reached = Address { host: address.ip().to_string(), port: address.port() };
         self.peers.discover(cluster, &view, &who, reached);
         match said {

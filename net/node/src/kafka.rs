@@ -8,7 +8,7 @@ use crate::word::{Lines, Word};
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
-use flumen_io::{Host, Listener};
+use flumen_io::{IoBackend, Listener};
 use flumen_kafka_server::{Arrival, Broker, KafkaConfig, KafkaListener, Server, Setup, accept};
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, Result};
@@ -20,25 +20,25 @@ use std::sync::Arc;
 const ARRIVALS_MAX: usize = 4096;
 
 /// The Kafka side of one core.
-pub(crate) struct KafkaSide<H: Host> {
-    server: Rc<Server<H>>,
-    incoming: LocalQueue<Arrival<H::Parts>>,
+pub(crate) struct KafkaSide<B: IoBackend> {
+    server: Rc<Server<B>>,
+    incoming: LocalQueue<Arrival<B::Parts>>,
 }
 
-impl<H: Host> KafkaSide<H> {
+impl<B: IoBackend> KafkaSide<B> {
     /// Begins to speak for a core that has `shard` among its own.
-    pub(crate) fn begin(shard: &Rc<Shard<H>>, router: &Rc<Router<H>>, lines: &Lines<H>) -> KafkaSide<H> {
-        let (host, lines) = (shard.host(), lines.clone());
+    pub(crate) fn begin(shard: &Rc<Shard<B>>, router: &Rc<Router<B>>, lines: &Lines<B>) -> KafkaSide<B> {
+        let (backend, lines) = (shard.backend(), lines.clone());
         let pass_on = move |core, arrival| lines.say(core, Word::ServeKafka(arrival));
         let server = Server::new(router.clone(), shard.clone(), pass_on);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
-        drop(host.spawn(server.clone().run(incoming.clone())));
-        drop(host.spawn(server.clone().run_sweeper()));
+        drop(backend.spawn(server.clone().run(incoming.clone())));
+        drop(backend.spawn(server.clone().run_sweeper()));
         KafkaSide { server, incoming }
     }
 
     /// Takes a connection for this core. With a full queue it is dropped.
-    pub(crate) fn take(&self, arrival: Arrival<H::Parts>) {
+    pub(crate) fn take(&self, arrival: Arrival<B::Parts>) {
         drop(self.incoming.try_push(arrival));
     }
 
@@ -50,35 +50,35 @@ impl<H: Host> KafkaSide<H> {
 }
 
 /// The doors of a node, on its first core.
-pub(crate) struct Doors<H: Host> {
-    doors: Vec<Door<H>>,
+pub(crate) struct Doors<B: IoBackend> {
+    doors: Vec<Door<B>>,
 }
 
 /// One port that is listened on.
-struct Door<H: Host> {
-    listener: Rc<H::Listener>,
+struct Door<B: IoBackend> {
+    listener: Rc<B::Listener>,
     /// What is said to whoever comes through it.
     setup: Arc<Setup>,
     /// The core that it leads to; none leads to all in turn.
     core: Option<usize>,
 }
 
-impl<H: Host> Doors<H> {
+impl<B: IoBackend> Doors<B> {
     /// Listens on every address: once, or once for each core on ports that follow each other. In a cluster a node is one broker,
     /// by its number.
     pub(crate) async fn open(
-        host: &H,
+        backend: &B,
         config: &KafkaConfig,
         cores: usize,
         superblock: &Superblock,
         data: String,
-    ) -> Result<Doors<H>> {
+    ) -> Result<Doors<B>> {
         let member = superblock.member.as_ref();
         let mut doors = Vec::new();
         for (place, wanted) in config.listeners.iter().enumerate() {
             let first = member.map_or(1, |member| member.node.0 as i32);
             let per_core = config.broker_per_core.then_some(cores);
-            let (listeners, brokers) = listen(host, wanted, first, per_core).await?;
+            let (listeners, brokers) = listen(backend, wanted, first, per_core).await?;
             let setup = Setup {
                 config: config.clone(),
                 node: member.map_or(NodeId::FIRST, |member| member.node),
@@ -106,9 +106,9 @@ impl<H: Host> Doors<H> {
     /// Accepts until [`Doors::close`]. Each core gets the connections of its own door, or all take turns.
     pub(crate) fn accept(
         &self,
-        shard: &Rc<Shard<H>>,
+        shard: &Rc<Shard<B>>,
         common: &Common,
-        lines: &Lines<H>,
+        lines: &Lines<B>,
         closing: impl Fn() -> bool + Clone + 'static,
     ) {
         let cores = common.cores;
@@ -118,8 +118,8 @@ impl<H: Host> Doors<H> {
                 lines.say(core.unwrap_or(count % cores), Word::ServeKafka(arrival));
             };
             let (shard, listener, setup) = (shard.clone(), listener.clone(), setup.clone());
-            let host = shard.host().clone();
-            drop(host.spawn(accept(shard, listener, setup, common.open.clone(), send, closing.clone())));
+            let backend = shard.backend().clone();
+            drop(backend.spawn(accept(shard, listener, setup, common.open.clone(), send, closing.clone())));
         }
     }
 
@@ -130,24 +130,24 @@ impl<H: Host> Doors<H> {
 }
 
 /// The ports of one listener and the brokers that they are, from the first id on: one, or one for each core.
-async fn listen<H: Host>(
-    host: &H,
+async fn listen<B: IoBackend>(
+    backend: &B,
     KafkaListener { listen, advertised }: &KafkaListener,
     first: i32,
     cores: Option<usize>,
-) -> Result<(Vec<H::Listener>, Vec<Broker>)> {
+) -> Result<(Vec<B::Listener>, Vec<Broker>)> {
     let (mut listeners, mut brokers) = (Vec::new(), Vec::new());
     for door in 0..cores.unwrap_or(1) as u16 {
         let mut address = *listen;
         if address.port() != 0 {
             address.set_port(address.port().saturating_add(door));
         }
-        let listener = ports::listen_for_kafka(host, address).await?;
+        let listener = ports::listen_for_kafka(backend, address).await?;
         let bound = listener.local_addr();
         let port = advertised.as_ref().and_then(|told| told.port);
         let port = port.map_or(bound.port(), |port| port.saturating_add(door));
-        let host = advertised.as_ref().map_or_else(|| bound.ip().to_string(), |told| told.host.clone());
-        brokers.push(Broker { id: first + i32::from(door), host, port });
+        let backend = advertised.as_ref().map_or_else(|| bound.ip().to_string(), |told| told.host.clone());
+        brokers.push(Broker { id: first + i32::from(door), host: backend, port });
         listeners.push(listener);
     }
     Ok((listeners, brokers))

@@ -13,7 +13,7 @@ use flumen_engine::Shard;
 use flumen_engine::metadata::{
     Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_MOVES, Init, Member, MetadataView, Outcome,
 };
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::node::limits::REPLICAS_MAX;
@@ -30,29 +30,29 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// See the head of this file.
-pub(crate) struct Membership<H: Host> {
+pub(crate) struct Membership<B: IoBackend> {
     superblock: Superblock,
     /// Of a node that is alone there is nothing else.
-    cluster: Option<Place<H>>,
+    cluster: Option<Place<B>>,
 }
 
-struct Place<H: Host> {
+struct Place<B: IoBackend> {
     config: ClusterConfig,
-    peers: Rc<PeerSide<H>>,
-    door: Rc<Door<H>>,
+    peers: Rc<PeerSide<B>>,
+    door: Rc<Door<B>>,
 }
 
-impl<H: Host> Membership<H> {
+impl<B: IoBackend> Membership<B> {
     /// Takes the directory into its cluster, before any of its replicas can vote.
     ///
     /// # Errors
     /// The directory belongs elsewhere, the peers' port cannot be had, or the node ends meanwhile.
     pub(crate) async fn take(
-        host: &H,
+        backend: &B,
         common: &Common,
         superblock: Superblock,
-        lines: &Lines<H>,
-    ) -> Result<Membership<H>> {
+        lines: &Lines<B>,
+    ) -> Result<Membership<B>> {
         let Some(cluster) = &common.config.cluster else {
             if let Some(member) = &superblock.member {
                 let message = format!(
@@ -67,10 +67,10 @@ impl<H: Host> Membership<H> {
         let peers = Rc::new(PeerSide::new(cluster, &superblock));
         // Those who know this node from before call at once.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
-        let door = open_door(host, common, cluster, peers.roster(), lines).await?;
+        let door = open_door(backend, common, cluster, peers.roster(), lines).await?;
         common.observer.waiting_for_peers();
         let is_over = || common.handle.is_stopped();
-        let superblock = cluster::join(host, &common.config, cluster, &peers, superblock, is_over).await?;
+        let superblock = cluster::join(backend, &common.config, cluster, &peers, superblock, is_over).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
@@ -83,7 +83,7 @@ impl<H: Host> Membership<H> {
     }
 
     /// The first core's links to other nodes.
-    pub(crate) fn peers(&self) -> Option<Rc<PeerSide<H>>> {
+    pub(crate) fn peers(&self) -> Option<Rc<PeerSide<B>>> {
         self.cluster.as_ref().map(|place| place.peers.clone())
     }
 
@@ -93,11 +93,11 @@ impl<H: Host> Membership<H> {
     /// They are damaged, or the node ends meanwhile.
     pub(crate) async fn begin(
         &self,
-        host: &H,
+        backend: &B,
         common: &Common,
-        control: &Rc<Shard<H>>,
-        router: &Rc<Router<H>>,
-        lines: &Lines<H>,
+        control: &Rc<Shard<B>>,
+        router: &Rc<Router<B>>,
+        lines: &Lines<B>,
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let Some(place) = &self.cluster else {
@@ -108,16 +108,18 @@ impl<H: Host> Membership<H> {
         control.control_or_refuse()?.connect_readers(move |node| readers.features_of(node));
         let (common, superblock) = (common.clone(), self.superblock.clone());
         let keep = keep_members(
-            host.clone(),
+            backend.clone(),
             common.clone(),
             (superblock.clone(), place.peers.clone()),
             Rc::downgrade(control),
             lines.clone(),
         );
-        drop(host.spawn(keep));
+        drop(backend.spawn(keep));
         let shard = Rc::downgrade(control);
         drop(
-            host.spawn(Inquirer::new(host.clone(), common.clone(), place.peers.clone(), shard.clone()).run()),
+            backend.spawn(
+                Inquirer::new(backend.clone(), common.clone(), place.peers.clone(), shard.clone()).run(),
+            ),
         );
         let handler = Rc::new(InquiryHandler {
             cluster: place.config.clone(),
@@ -127,9 +129,9 @@ impl<H: Host> Membership<H> {
         });
         place.door.connect_clerk(move |who, question| handler.clone().answer(who, question));
         let roster = place.peers.roster().clone();
-        drop(host.spawn(give_numbers(host.clone(), common.clone(), router.clone(), roster)));
-        drop(host.spawn(give_birth(
-            host.clone(),
+        drop(backend.spawn(give_numbers(backend.clone(), common.clone(), router.clone(), roster)));
+        drop(backend.spawn(give_birth(
+            backend.clone(),
             common,
             superblock,
             place.peers.clone(),
@@ -142,9 +144,9 @@ impl<H: Host> Membership<H> {
     /// look for it at any other one.
     pub(crate) async fn announce(
         &self,
-        host: &H,
+        backend: &B,
         common: &Common,
-        control: &Shard<H>,
+        control: &Shard<B>,
         listening: &Listening,
     ) {
         let Some(cluster) = &common.config.cluster else { return };
@@ -165,9 +167,9 @@ impl<H: Host> Membership<H> {
             view.node(said.node).is_some_and(|node| node.addresses.as_ref() == Some(&said.addresses))
         };
         let _ = control.wishes().try_push(Command::Announce(said.clone()));
-        let until = host.now().plus(KNOWN_WITHIN);
-        while !is_known() && host.now() < until && !common.handle.is_stopped() {
-            host.sleep(LOOK_EVERY).await;
+        let until = backend.now().plus(KNOWN_WITHIN);
+        while !is_known() && backend.now() < until && !common.handle.is_stopped() {
+            backend.sleep(LOOK_EVERY).await;
         }
     }
 
@@ -178,7 +180,11 @@ impl<H: Host> Membership<H> {
 }
 
 /// Takes what this node wants committed by itself to the controller, wherever that is, each again and again until it is done.
-pub(crate) async fn carry_wishes<H: Host>(host: H, router: Rc<Router<H>>, wishes: LocalQueue<Command>) {
+pub(crate) async fn carry_wishes<B: IoBackend>(
+    backend: B,
+    router: Rc<Router<B>>,
+    wishes: LocalQueue<Command>,
+) {
     let mut told = String::new();
     while let Some(wish) = wishes.pop().await {
         let Err(error) = router.ask_controller(ChangeMetadata(Box::new(wish.clone()))).await else {
@@ -190,17 +196,17 @@ pub(crate) async fn carry_wishes<H: Host>(host: H, router: Rc<Router<H>>, wishes
         }
         // Behind the others: what is refused for good must not keep them waiting.
         let _ = wishes.try_push(wish);
-        host.sleep(AGAIN).await;
+        backend.sleep(AGAIN).await;
     }
 }
 
 /// Has the metadata of a new cluster born, if it falls to this node: all of its nodes have to say who they are once more.
-async fn give_birth<H: Host>(
-    host: H,
+async fn give_birth<B: IoBackend>(
+    backend: B,
     common: Common,
     superblock: Superblock,
-    peers: Rc<PeerSide<H>>,
-    shard: Weak<Shard<H>>,
+    peers: Rc<PeerSide<B>>,
+    shard: Weak<Shard<B>>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
     let mut told = String::new();
@@ -210,25 +216,25 @@ async fn give_birth<H: Host>(
             return;
         }
         if control.metadata.is_serving()
-            && let Err(error) = propose_birth(&host, cluster, &superblock, &peers, &shard).await
+            && let Err(error) = propose_birth(&backend, cluster, &superblock, &peers, &shard).await
             && told != error.message
         {
             tracing::info!(%error, "the cluster's metadata are not born yet");
             told = error.message;
         }
         drop(shard);
-        host.sleep(AGAIN).await;
+        backend.sleep(AGAIN).await;
     }
 }
 
-async fn propose_birth<H: Host>(
-    host: &H,
+async fn propose_birth<B: IoBackend>(
+    backend: &B,
     cluster: &ClusterConfig,
     superblock: &Superblock,
-    peers: &PeerSide<H>,
-    shard: &Rc<Shard<H>>,
+    peers: &PeerSide<B>,
+    shard: &Rc<Shard<B>>,
 ) -> Result<()> {
-    let now = UnixMillis(host.wall_ms());
+    let now = UnixMillis(backend.wall_ms());
     if superblock.member.as_ref().is_some_and(|member| member.known.len() == 1) {
         // By itself; it may have been alone before, with topics.
         let Superblock { directory_id, shards, .. } = *superblock;
@@ -238,11 +244,15 @@ async fn propose_birth<H: Host>(
         let features = if was_empty { FEATURES_BEFORE_WRITE_ONCE } else { FEATURE_MOVES };
         shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
         if was_empty {
-            drop(host.spawn(finalize_when_grown(host.clone(), peers.roster().clone(), Rc::downgrade(shard))));
+            drop(backend.spawn(finalize_when_grown(
+                backend.clone(),
+                peers.roster().clone(),
+                Rc::downgrade(shard),
+            )));
         }
         return Ok(());
     }
-    let met = cluster::meet_all(host, cluster, peers.roster()).await?;
+    let met = cluster::meet_all(backend, cluster, peers.roster()).await?;
     // One that votes already must not be another one under the same number.
     let known = superblock.member.iter().flat_map(|member| &member.known);
     for (node, directory) in known {
@@ -274,7 +284,7 @@ async fn propose_birth<H: Host>(
 
 /// Turns on all features of a cluster that this node started with an empty directory, once it has three nodes. Does nothing if a
 /// node of another release joins before that.
-async fn finalize_when_grown<H: Host>(host: H, roster: Rc<Roster>, shard: Weak<Shard<H>>) {
+async fn finalize_when_grown<B: IoBackend>(backend: B, roster: Rc<Roster>, shard: Weak<Shard<B>>) {
     while let Some(shard) = shard.upgrade() {
         let view = shard.view();
         let mut others = view.nodes().iter().filter(|node| node.id != shard.node());
@@ -293,6 +303,6 @@ async fn finalize_when_grown<H: Host>(host: H, roster: Rc<Roster>, shard: Weak<S
             return;
         }
         drop(shard);
-        host.sleep(AGAIN).await;
+        backend.sleep(AGAIN).await;
     }
 }

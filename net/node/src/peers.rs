@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flumen_cores::{GroupImage, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
 use flumen_engine::{Answer, Peers, Records, Shard, Sources};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
 use flumen_peers::{Asker, Audience, Door, Handoff, Identity, Links, Member, Roster};
@@ -25,19 +25,19 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The links of one core and its shards.
-pub(crate) struct PeerSide<H: Host> {
+pub(crate) struct PeerSide<B: IoBackend> {
     roster: Rc<Roster>,
-    links: RefCell<BTreeMap<ShardId, Rc<Links<H>>>>,
+    links: RefCell<BTreeMap<ShardId, Rc<Links<B>>>>,
     /// For what the core asks.
-    own: RefCell<Option<Rc<Links<H>>>>,
+    own: RefCell<Option<Rc<Links<B>>>>,
     /// The newest that another node has said of who the nodes are.
     heard: RefCell<Roll>,
     discovered: RefCell<Discovered>,
 }
 
-impl<H: Host> PeerSide<H> {
+impl<B: IoBackend> PeerSide<B> {
     /// Knows who this node is, and nobody else.
-    pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerSide<H> {
+    pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerSide<B> {
         let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
         let (links, own, heard, discovered) = Default::default();
         PeerSide { roster, links, own, heard, discovered }
@@ -48,25 +48,25 @@ impl<H: Host> PeerSide<H> {
     }
 
     /// Lets this core ask the shards of other nodes.
-    pub(crate) fn connect_core(&self, host: &H, router: &Rc<Router<H>>) {
+    pub(crate) fn connect_core(&self, backend: &B, router: &Rc<Router<B>>) {
         let ear = Rc::new(Answers { router: Rc::downgrade(router) });
-        let links = Links::new(host.clone(), self.roster.clone(), ear);
+        let links = Links::new(backend.clone(), self.roster.clone(), ear);
         *self.own.borrow_mut() = Some(links.clone());
         let me = self.roster.me().node.unwrap_or_default();
         router.connect_nodes(me, move |(node, shard), parcel| links.ask(node, shard, parcel));
     }
 
     /// Connects a shard of this core with those of other nodes.
-    pub(crate) fn connect(&self, host: &H, router: &Rc<Router<H>>, shard: &Rc<Shard<H>>) {
+    pub(crate) fn connect(&self, backend: &B, router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
         let ear = Rc::new(Ear { shard: Rc::downgrade(shard), router: Rc::downgrade(router) });
-        let links = Links::new(host.clone(), self.roster.clone(), ear);
+        let links = Links::new(backend.clone(), self.roster.clone(), ear);
         shard.connect_peers(Rc::new(Mouth { links: links.clone() }));
         shard.connect_sources(Rc::new(Copies { router: Rc::downgrade(router) }));
         self.links.borrow_mut().insert(shard.id(), links);
     }
 
     /// Takes a connection that another node has opened to a shard of this core.
-    pub(crate) fn serve(&self, handoff: Handoff<H::Parts>) {
+    pub(crate) fn serve(&self, handoff: Handoff<B::Parts>) {
         if let Some(links) = self.links.borrow().get(&handoff.shard) {
             links.serve(handoff);
         }
@@ -155,12 +155,12 @@ impl<H: Host> PeerSide<H> {
 }
 
 /// What others say to a shard: messages are for it, requests for its desk.
-struct Ear<H: Host> {
-    shard: Weak<Shard<H>>,
-    router: Weak<Router<H>>,
+struct Ear<B: IoBackend> {
+    shard: Weak<Shard<B>>,
+    router: Weak<Router<B>>,
 }
 
-impl<H: Host> Audience for Ear<H> {
+impl<B: IoBackend> Audience for Ear<B> {
     fn hear(&self, group: GroupId, message: Message) {
         if let Some(shard) = self.shard.upgrade() {
             shard.hear(group, message);
@@ -194,11 +194,11 @@ impl<H: Host> Audience for Ear<H> {
 }
 
 /// What others answer to this core.
-struct Answers<H: Host> {
-    router: Weak<Router<H>>,
+struct Answers<B: IoBackend> {
+    router: Weak<Router<B>>,
 }
 
-impl<H: Host> Audience for Answers<H> {
+impl<B: IoBackend> Audience for Answers<B> {
     fn hear(&self, _: GroupId, _: Message) {}
 
     fn lost(&self, _: GroupId, _: ReplicaId, _: bool) {}
@@ -213,22 +213,22 @@ impl<H: Host> Audience for Answers<H> {
 }
 
 /// What the shard says is for the links.
-struct Mouth<H: Host> {
-    links: Rc<Links<H>>,
+struct Mouth<B: IoBackend> {
+    links: Rc<Links<B>>,
 }
 
-impl<H: Host> Peers for Mouth<H> {
+impl<B: IoBackend> Peers for Mouth<B> {
     fn send(&self, (node, shard): (NodeId, ShardId), group: GroupId, message: Message) {
         self.links.send(node, shard, group, [message]);
     }
 }
 
 /// What a replica here lacks is asked of other nodes.
-struct Copies<H: Host> {
-    router: Weak<Router<H>>,
+struct Copies<B: IoBackend> {
+    router: Weak<Router<B>>,
 }
 
-impl<H: Host> Copies<H> {
+impl<B: IoBackend> Copies<B> {
     fn ask<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Answer> {
         match self.router.upgrade() {
             Some(router) => Box::pin(router.ask_at(node, shard, request)),
@@ -237,7 +237,7 @@ impl<H: Host> Copies<H> {
     }
 }
 
-impl<H: Host> Sources for Copies<H> {
+impl<B: IoBackend> Sources for Copies<B> {
     fn image(&self, at: (NodeId, ShardId), group: GroupId) -> Answer<Bytes> {
         self.ask(at, GroupImage(group))
     }
@@ -248,29 +248,29 @@ impl<H: Host> Sources for Copies<H> {
 }
 
 /// Opens the door for other nodes, on the first core.
-pub(crate) async fn open_door<H: Host>(
-    host: &H,
+pub(crate) async fn open_door<B: IoBackend>(
+    backend: &B,
     common: &Common,
     cluster: &ClusterConfig,
     roster: &Rc<Roster>,
-    lines: &Lines<H>,
-) -> Result<Rc<Door<H>>> {
+    lines: &Lines<B>,
+) -> Result<Rc<Door<B>>> {
     let (cores, to) = (common.cores, lines.clone());
-    let send = move |handoff: Handoff<H::Parts>| {
+    let send = move |handoff: Handoff<B::Parts>| {
         to.say(usize::from(handoff.shard.0) % cores, Word::ServePeer(handoff));
     };
-    let door = Door::open(host.clone(), roster.clone(), cluster.listen, send).await?;
-    drop(host.spawn(door.clone().run()));
+    let door = Door::open(backend.clone(), roster.clone(), cluster.listen, send).await?;
+    drop(backend.spawn(door.clone().run()));
     Ok(door)
 }
 
 /// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.
-pub(crate) async fn keep_members<H: Host>(
-    host: H,
+pub(crate) async fn keep_members<B: IoBackend>(
+    backend: B,
     common: Common,
-    (superblock, peers): (Superblock, Rc<PeerSide<H>>),
-    shard: Weak<Shard<H>>,
-    lines: Lines<H>,
+    (superblock, peers): (Superblock, Rc<PeerSide<B>>),
+    shard: Weak<Shard<B>>,
+    lines: Lines<B>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
     let mut told = (Vec::new(), 0);
@@ -283,6 +283,6 @@ pub(crate) async fn keep_members<H: Host>(
             (0..common.cores).for_each(|core| lines.say(core, Word::Members(now.0.clone(), now.1)));
             told = now;
         }
-        host.sleep(LOOK_EVERY).await;
+        backend.sleep(LOOK_EVERY).await;
     }
 }

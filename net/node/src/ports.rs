@@ -2,7 +2,7 @@
 //! rather than left to wait.
 
 use crate::{KafkaListener, NodeConfig};
-use flumen_io::{Host, Listener};
+use flumen_io::{IoBackend, Listener};
 use flumen_model::{Code, Error, Result};
 use std::io;
 use std::net::SocketAddr;
@@ -15,18 +15,18 @@ const TAKEN_PORT_RETRY: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The first one that it cannot listen on.
-pub(crate) async fn try_all<H: Host>(host: &H, config: &NodeConfig, cores: usize) -> Result<()> {
+pub(crate) async fn try_all<B: IoBackend>(backend: &B, config: &NodeConfig, cores: usize) -> Result<()> {
     // All at the same time: two of our own may want the same one.
-    let mut listeners = vec![listen(host, config.native).await?];
+    let mut listeners = vec![listen(backend, config.native).await?];
     if let Some(cluster) = &config.cluster {
-        listeners.push(listen_when_free(host, cluster.listen, " for other nodes", "--peer").await?);
+        listeners.push(listen_when_free(backend, cluster.listen, " for other nodes", "--peer").await?);
     }
     if let Some(kafka) = &config.kafka {
         for broker in 0..if kafka.broker_per_core { cores as u16 } else { 1 } {
             for KafkaListener { listen, .. } in &kafka.listeners {
                 let port = if listen.port() == 0 { 0 } else { listen.port().saturating_add(broker) };
                 let address = SocketAddr::new(listen.ip(), port);
-                listeners.push(listen_for_kafka(host, address).await?);
+                listeners.push(listen_for_kafka(backend, address).await?);
             }
         }
     }
@@ -38,32 +38,32 @@ pub(crate) async fn try_all<H: Host>(host: &H, config: &NodeConfig, cores: usize
 ///
 /// # Errors
 /// The address is taken, or not ours.
-pub(crate) async fn listen<H: Host>(host: &H, native: SocketAddr) -> Result<H::Listener> {
-    listen_when_free(host, native, "", "--native").await
+pub(crate) async fn listen<B: IoBackend>(backend: &B, native: SocketAddr) -> Result<B::Listener> {
+    listen_when_free(backend, native, "", "--native").await
 }
 
 /// Listens for Kafka's clients.
 ///
 /// # Errors
 /// The address is taken, or not ours.
-pub(crate) async fn listen_for_kafka<H: Host>(host: &H, kafka: SocketAddr) -> Result<H::Listener> {
-    listen_when_free(host, kafka, " for Kafka", "--kafka").await
+pub(crate) async fn listen_for_kafka<B: IoBackend>(backend: &B, kafka: SocketAddr) -> Result<B::Listener> {
+    listen_when_free(backend, kafka, " for Kafka", "--kafka").await
 }
 
 /// The kernel closes the sockets of a killed node's ring a while after the process has gone: whoever starts it again at
 /// once would find its own port taken.
-async fn listen_when_free<H: Host>(
-    host: &H,
+async fn listen_when_free<B: IoBackend>(
+    backend: &B,
     address: SocketAddr,
     what_for: &str,
     flag: &str,
-) -> Result<H::Listener> {
-    let tried_until = host.now().plus(TAKEN_PORT_WAIT);
+) -> Result<B::Listener> {
+    let tried_until = backend.now().plus(TAKEN_PORT_WAIT);
     loop {
-        match host.listen(address).await {
+        match backend.listen(address).await {
             Ok(listener) => return Ok(listener),
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && host.now() < tried_until => {
-                host.sleep(TAKEN_PORT_RETRY).await;
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && backend.now() < tried_until => {
+                backend.sleep(TAKEN_PORT_RETRY).await;
             }
             Err(error) => {
                 let message =

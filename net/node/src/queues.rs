@@ -4,7 +4,7 @@
 use crate::Handle;
 use flumen_cores::{DeleteRecords, Router};
 use flumen_engine::Shard;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, GroupId, NodeId, Offset, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,17 +18,17 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 type Taken = Vec<(GroupId, Option<Offset>)>;
 
 /// Does what the head of this file says, until the node is stopped.
-pub(crate) async fn run_queues<H: Host>(
-    host: H,
-    router: Rc<Router<H>>,
-    control: Rc<Shard<H>>,
+pub(crate) async fn run_queues<B: IoBackend>(
+    backend: B,
+    router: Rc<Router<B>>,
+    control: Rc<Shard<B>>,
     handle: Arc<Handle>,
 ) {
     let mut done: BTreeMap<GroupId, Offset> = BTreeMap::new();
     // Of which everything is done.
     let mut finished = None;
     while !handle.is_stopped() {
-        host.sleep(LOOK_EVERY).await;
+        backend.sleep(LOOK_EVERY).await;
         let version = control.taken_version();
         if finished == Some(version) {
             continue;

@@ -3,7 +3,7 @@
 
 use crate::directory::{holds_no_node, lock, on_one_core, shard_spec};
 use flumen_engine::{Shard, ShardConfig, inspect};
-use flumen_io::{Host, Machine};
+use flumen_io::{IoBackend, Machine};
 use flumen_log::superblock::Superblock;
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
@@ -22,24 +22,27 @@ pub fn accept_loss<M: Machine>(
     topic: String,
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
-    on_one_core(machine, move |host| async move { accept(&host, &data, &limits, &topic, partition).await })
+    on_one_core(
+        machine,
+        move |backend| async move { accept(&backend, &data, &limits, &topic, partition).await },
+    )
 }
 
 /// Accepts the loss of a partition's damaged records.
 ///
 /// # Errors
 /// As [`accept_loss`].
-pub async fn accept<H: Host>(
-    host: &H,
+pub async fn accept<B: IoBackend>(
+    backend: &B,
     data: &Path,
     limits: &Limits,
     topic: &str,
     partition: PartitionNumber,
 ) -> Result<Vec<(Offset, Offset)>> {
-    let _lock = lock(host, data).await?;
-    let superblock = Superblock::load(host, data).await?.ok_or_else(|| holds_no_node(data))?;
+    let _lock = lock(backend, data).await?;
+    let superblock = Superblock::load(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
     let spec = |shard| shard_spec(data, &superblock, shard, limits);
-    let view = inspect(host, spec(ShardId(0))).await?.view;
+    let view = inspect(backend, spec(ShardId(0))).await?.view;
     let place = view.topic(topic).and_then(|topic| topic.partition(partition)).ok_or_else(|| {
         Error::new(Code::UnknownTopic, format!("there is no partition {partition} of a topic {topic} here"))
     })?;
@@ -56,9 +59,9 @@ pub async fn accept<H: Host>(
         members: vec![alone],
         log: spec(home),
         topic_defaults,
-        seed: host.entropy(),
+        seed: backend.entropy(),
     };
-    let (shard, _) = Shard::open(host.clone(), config).await?;
+    let (shard, _) = Shard::open(backend.clone(), config).await?;
     shard.start(|error| tracing::error!(%error, "the repair failed"));
     // A partition whose whole state is lost has its place once the shard knows that it should be there.
     let accepted = match shard.follow(view).await {

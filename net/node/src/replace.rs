@@ -4,7 +4,7 @@
 use crate::assembly::Common;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::metadata::{Command, Member};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::{NodeId, Result};
 use flumen_peers::{Identity, Roster};
 use std::collections::BTreeMap;
@@ -23,18 +23,18 @@ const GAVE_UP: Duration = Duration::from_secs(3);
 type Asking = (Uuid, Mono, Mono);
 
 /// Does what the head of this file says, until the node ends.
-pub(crate) async fn give_numbers<H: Host>(
-    host: H,
+pub(crate) async fn give_numbers<B: IoBackend>(
+    backend: B,
     common: Common,
-    router: Rc<Router<H>>,
+    router: Rc<Router<B>>,
     roster: Rc<Roster>,
 ) {
     let mut asking: BTreeMap<NodeId, Asking> = BTreeMap::new();
     let mut told = String::new();
     while !common.handle.is_stopped() {
-        host.sleep(LOOK_EVERY).await;
+        backend.sleep(LOOK_EVERY).await;
         for (node, who) in roster.take_claims() {
-            if !has_asked_long(&mut asking, node, who.directory, host.now()) {
+            if !has_asked_long(&mut asking, node, who.directory, backend.now()) {
                 continue;
             }
             if let Err(error) = give(&router, node, who).await
@@ -64,7 +64,7 @@ fn has_asked_long(asking: &mut BTreeMap<NodeId, Asking>, node: NodeId, directory
     now.since(since) >= ASKS_FOR
 }
 
-async fn give<H: Host>(router: &Rc<Router<H>>, id: NodeId, who: Identity) -> Result<()> {
+async fn give<B: IoBackend>(router: &Rc<Router<B>>, id: NodeId, who: Identity) -> Result<()> {
     let Identity { directory, shards, batch_bytes_max, .. } = who;
     let replace = Command::ReplaceNode(Member { id, directory, shards, batch_bytes_max });
     router.ask_controller(ChangeMetadata(Box::new(replace))).await?;

@@ -7,7 +7,7 @@ use crate::Handle;
 use flumen_cores::Router;
 use flumen_engine::figures::Counts;
 use flumen_engine::{RetentionStatus, Shard, ShardStanding};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
 use flumen_model::{Offset, PartitionNumber, ShardId, TopicId};
@@ -90,26 +90,26 @@ pub struct GroupReport {
 }
 
 /// Leaves a report of this core's shards if one is wanted.
-pub(crate) async fn report_if_wanted<H: Host>(
-    host: &H,
-    router: &Router<H>,
+pub(crate) async fn report_if_wanted<B: IoBackend>(
+    backend: &B,
+    router: &Router<B>,
     handle: &Handle,
     open: &AtomicUsize,
-    shards: impl FnOnce() -> Vec<Rc<Shard<H>>>,
+    shards: impl FnOnce() -> Vec<Rc<Shard<B>>>,
 ) {
-    let core = host.core().0;
+    let core = backend.core().0;
     if !handle.is_report_wanted(core) {
         return;
     }
     let mut report = CoreReport { connections: open.load(Ordering::Relaxed), ..CoreReport::default() };
     for shard in shards() {
-        report.shards.push(of_shard(host, &shard).await);
-        groups::add(host, router, &shard, &mut report).await;
+        report.shards.push(of_shard(backend, &shard).await);
+        groups::add(backend, router, &shard, &mut report).await;
     }
     handle.leave_report(core, report);
 }
 
-async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
+async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
     let all = shard.partitions();
     let (mut partitions, mut partitions_damaged) = (Vec::with_capacity(all.len()), 0);
     for some in all.chunks(PARTITIONS_SLICE) {
@@ -120,7 +120,7 @@ async fn of_shard<H: Host>(host: &H, shard: &Shard<H>) -> ShardReport {
             high_watermark: partition.high_watermark(),
         }));
         partitions_damaged += some.iter().filter(|partition| partition.damaged().is_some()).count();
-        host.yield_now().await;
+        backend.yield_now().await;
     }
     let (log, journal, figures) = (shard.log(), shard.log().journal(), shard.figures());
     ShardReport {

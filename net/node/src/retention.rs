@@ -9,7 +9,7 @@ use flumen_cores::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
 use flumen_engine::retention::{Announcement, ClusterTime, Mismatch, RetentionCoordinator};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
 use flumen_model::{Code, NodeId, UnixMillis};
@@ -26,11 +26,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUNDS_BEFORE_WARNING: u32 = 30;
 
 /// The task's state, on the first core.
-pub(crate) struct RetentionTask<H: Host> {
+pub(crate) struct RetentionTask<B: IoBackend> {
     common: Common,
-    shard: Rc<Shard<H>>,
-    router: Rc<Router<H>>,
-    lines: Lines<H>,
+    shard: Rc<Shard<B>>,
+    router: Rc<Router<B>>,
+    lines: Lines<B>,
     /// The contents of the file, and whether the last write failed.
     stored: (Vec<u8>, bool),
     logged_mismatches: Vec<Mismatch>,
@@ -38,19 +38,21 @@ pub(crate) struct RetentionTask<H: Host> {
     rounds_without_majority: u32,
 }
 
-impl<H: Host> RetentionTask<H> {
+impl<B: IoBackend> RetentionTask<B> {
     /// Loads the state of the last run. From then on, the node responds to the other nodes' requests.
     pub(crate) async fn load(
         common: &Common,
-        shard: &Rc<Shard<H>>,
-        router: &Rc<Router<H>>,
-        lines: &Lines<H>,
+        shard: &Rc<Shard<B>>,
+        router: &Rc<Router<B>>,
+        lines: &Lines<B>,
         is_new_directory: bool,
-    ) -> RetentionTask<H> {
+    ) -> RetentionTask<B> {
         let own = Announcement::new(shard.node(), shard.topic_defaults(), shard.limits());
         let coordinator = match is_new_directory {
             true => RetentionCoordinator::new(own),
-            false => RetentionCoordinator::restore(own, &file::read(shard.host(), &common.config.data).await),
+            false => {
+                RetentionCoordinator::restore(own, &file::read(shard.backend(), &common.config.data).await)
+            }
         };
         shard.control().expect("shard 0 has the control groups").set_retention_coordinator(coordinator);
         RetentionTask {
@@ -68,14 +70,17 @@ impl<H: Host> RetentionTask<H> {
     /// Runs until the node stops. The metadata must be known.
     pub(crate) async fn run(mut self) {
         let shard = self.shard.clone();
-        let (host, control) = (shard.host(), shard.control().expect("shard 0 has the control groups"));
+        let (backend, control) = (shard.backend(), shard.control().expect("shard 0 has the control groups"));
         while !self.common.handle.is_stopped() {
             self.exchange().await;
             let has_majority = self.publish().await != ClusterTime::Unknown;
             self.log_missing_majority(has_majority);
-            let due = host.now().plus(if has_majority { EXCHANGE_EVERY } else { RETRY_EVERY });
+            let due = backend.now().plus(if has_majority { EXCHANGE_EVERY } else { RETRY_EVERY });
             // A node that restarts with a longer retention must not wait for this node's next round.
-            while timeout(host, due.since(host.now()), control.defaults_changed.notified()).await.is_ok() {
+            while timeout(backend, due.since(backend.now()), control.defaults_changed.notified())
+                .await
+                .is_ok()
+            {
                 self.publish().await;
             }
         }
@@ -83,9 +88,10 @@ impl<H: Host> RetentionTask<H> {
 
     /// Computes the policy, sends it to the shards and stores its inputs.
     async fn publish(&mut self) -> ClusterTime {
-        let (host, members, next) = (self.shard.host(), self.members(), self.shard.view().next_group());
-        let policy = self
-            .with(|coordinator| coordinator.update(&members, next, host.now(), UnixMillis(host.wall_ms())));
+        let (backend, members, next) = (self.shard.backend(), self.members(), self.shard.view().next_group());
+        let policy = self.with(|coordinator| {
+            coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
+        });
         for core in 0..self.common.cores {
             self.lines.say(core, Word::Retention(Box::new(policy.clone())));
         }
@@ -106,17 +112,18 @@ impl<H: Host> RetentionTask<H> {
     }
 
     async fn exchange(&self) {
-        let (host, members) = (self.shard.host(), self.members());
+        let (backend, members) = (self.shard.backend(), self.members());
         let request = self.with(|coordinator| coordinator.request());
         let send = |&node: &NodeId| {
-            let (host, response) = (host.clone(), self.router.ask_at(node, CONTROLLER, request.clone()));
-            let sent = host.now();
+            let (backend, response) =
+                (backend.clone(), self.router.ask_at(node, CONTROLLER, request.clone()));
+            let sent = backend.now();
             let receive = async move {
-                let response = timeout(&host, RESPONSE_TIMEOUT, response).await.ok()?;
+                let response = timeout(&backend, RESPONSE_TIMEOUT, response).await.ok()?;
                 // A process that was paused sees the response before the timeout.
-                (host.now().since(sent) <= RESPONSE_TIMEOUT).then(|| (response, host.now()))
+                (backend.now().since(sent) <= RESPONSE_TIMEOUT).then(|| (response, backend.now()))
             };
-            (node, self.shard.host().spawn(receive))
+            (node, self.shard.backend().spawn(receive))
         };
         let pending: Vec<_> = members.iter().filter(|node| **node != self.shard.node()).map(send).collect();
         for (node, response) in pending {
@@ -138,7 +145,7 @@ impl<H: Host> RetentionTask<H> {
         if bytes == self.stored.0 || self.common.handle.is_stopped() {
             return;
         }
-        match file::write(self.shard.host(), &self.common.config.data, &bytes).await {
+        match file::write(self.shard.backend(), &self.common.config.data, &bytes).await {
             Ok(()) => self.stored = (bytes, false),
             Err(error) if !std::mem::replace(&mut self.stored.1, true) => {
                 tracing::warn!(%error, "failed to store the retention defaults in the data directory; retrying");
@@ -158,9 +165,9 @@ impl<H: Host> RetentionTask<H> {
         }
         self.logged_mismatches = mismatches;
 
-        let host = self.shard.host();
+        let backend = self.shard.backend();
         let mut skews =
-            self.with(|coordinator| coordinator.clock_skews(host.now(), UnixMillis(host.wall_ms())));
+            self.with(|coordinator| coordinator.clock_skews(backend.now(), UnixMillis(backend.wall_ms())));
         skews.retain(|_, skew_ms| skew_ms.saturating_abs() > CLOCK_SKEW_MS_MAX);
         for (node, skew_ms) in skews.iter().filter(|(node, _)| !self.logged_skews.contains(node)) {
             tracing::warn!(

@@ -7,7 +7,7 @@ use crate::{Handle, Main, NodeConfig, Observer};
 use flumen_engine::inspect;
 use flumen_engine::metadata::MetadataView;
 use flumen_io::Machine;
-use flumen_io::mem::{MemHost, MemMachine};
+use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
@@ -24,7 +24,7 @@ pub fn mains(
     config: NodeConfig,
     observer: Arc<dyn Observer>,
     handle: Arc<Handle>,
-) -> Vec<Main<<MemMachine as Machine>::Host>> {
+) -> Vec<Main<<MemMachine as Machine>::Backend>> {
     crate::mains(machine, cores, config, observer, handle)
 }
 
@@ -58,10 +58,9 @@ pub fn accept_loss(
 /// As [`crate::open_directory`].
 #[inline(never)]
 pub fn format(machine: MemMachine, config: NodeConfig) -> Result<()> {
-    on_one_core(
-        machine,
-        |host| async move { crate::open_directory(&host, &config, |_, _| {}).await.map(drop) },
-    )
+    on_one_core(machine, |backend| async move {
+        crate::open_directory(&backend, &config, |_, _| {}).await.map(drop)
+    })
 }
 
 /// What a stopped node's directory has of a partition.
@@ -83,15 +82,15 @@ pub struct Copy {
 /// What makes the directory unreadable, or damage in it.
 #[inline(never)]
 pub fn copies(machine: MemMachine, data: PathBuf, limits: Limits) -> Result<Vec<Copy>> {
-    on_one_core(machine, |host| async move { copies_in(&host, &data, &limits).await })
+    on_one_core(machine, |backend| async move { copies_in(&backend, &data, &limits).await })
 }
 
-async fn copies_in(host: &MemHost, data: &Path, limits: &Limits) -> Result<Vec<Copy>> {
-    let Some((superblock, _)) = Superblock::read(host, data).await? else { return Ok(Vec::new()) };
+async fn copies_in(backend: &MemBackend, data: &Path, limits: &Limits) -> Result<Vec<Copy>> {
+    let Some((superblock, _)) = Superblock::read(backend, data).await? else { return Ok(Vec::new()) };
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let (mut view, mut copies) = (MetadataView::default(), Vec::new());
     for id in (0..superblock.shards).map(ShardId) {
-        let found = inspect(host, shard_spec(data, &superblock, id, limits)).await?;
+        let found = inspect(backend, shard_spec(data, &superblock, id, limits)).await?;
         if id.0 == 0 {
             view = found.view;
         }
@@ -102,7 +101,7 @@ async fn copies_in(host: &MemHost, data: &Path, limits: &Limits) -> Result<Vec<C
             let mut copy = Copy { topic, partition, log_start: next, batches: Vec::new() };
             let segments = log.segments().expect("a partition has segments");
             while next < end {
-                let runs = segments.read(host, &budget, next, end, 1 << 20).await?;
+                let runs = segments.read(backend, &budget, next, end, 1 << 20).await?;
                 let last = runs.iter().flat_map(|run| Batches::new(run)).last();
                 next = last.map_or(end, |batch| batch.next_offset());
                 runs.iter().for_each(|run| copy.batches.extend_from_slice(run));

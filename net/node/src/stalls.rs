@@ -9,7 +9,7 @@ use crate::word::{Lines, Word};
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::control::Follow;
 use flumen_engine::{Shard, ShardConfig};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, Result, ShardId};
@@ -23,49 +23,49 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const INCOMING_MAX: usize = 4096;
 
 /// One shard with what feeds it.
-struct Stall<H: Host> {
-    shard: Rc<Shard<H>>,
-    server: Rc<Server<H>>,
-    incoming: LocalQueue<Handoff<H::Parts>>,
+struct Stall<B: IoBackend> {
+    shard: Rc<Shard<B>>,
+    server: Rc<Server<B>>,
+    incoming: LocalQueue<Handoff<B::Parts>>,
     inbox: LocalQueue<Follow>,
 }
 
 /// All of one core.
-pub(crate) struct Stalls<H: Host> {
-    stalls: BTreeMap<ShardId, Stall<H>>,
-    router: Rc<Router<H>>,
-    kafka: Option<KafkaSide<H>>,
+pub(crate) struct Stalls<B: IoBackend> {
+    stalls: BTreeMap<ShardId, Stall<B>>,
+    router: Rc<Router<B>>,
+    kafka: Option<KafkaSide<B>>,
     /// Links to other nodes, if there are any.
-    peers: Option<Rc<PeerSide<H>>>,
+    peers: Option<Rc<PeerSide<B>>>,
     /// Connections of the node.
     open: Arc<AtomicUsize>,
 }
 
-impl<H: Host> Stalls<H> {
+impl<B: IoBackend> Stalls<B> {
     /// Opens this core's shards and starts everything that serves them.
     pub(crate) async fn open(
-        host: &H,
+        backend: &B,
         common: &Common,
         superblock: &Superblock,
-        router: &Rc<Router<H>>,
-        lines: &Lines<H>,
-        peers: Option<Rc<PeerSide<H>>>,
-    ) -> Result<Stalls<H>> {
+        router: &Rc<Router<B>>,
+        lines: &Lines<B>,
+        peers: Option<Rc<PeerSide<B>>>,
+    ) -> Result<Stalls<B>> {
         let (router, open) = (router.clone(), common.open.clone());
         let mut opened = Stalls { stalls: BTreeMap::new(), router, kafka: None, peers, open };
         let here = opened.router.core();
-        opened.peers.iter().for_each(|peers| peers.connect_core(host, &opened.router));
+        opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
         for id in mine.collect::<Vec<_>>() {
-            let stall = open_stall(host, common, superblock, id, &opened.router, lines).await?;
+            let stall = open_stall(backend, common, superblock, id, &opened.router, lines).await?;
             if let Some(peers) = &opened.peers {
-                peers.connect(host, &opened.router, &stall.shard);
-                drop(host.spawn(stall.shard.clone().run_preferred()));
+                peers.connect(backend, &opened.router, &stall.shard);
+                drop(backend.spawn(stall.shard.clone().run_preferred()));
                 let router = opened.router.clone();
-                drop(host.spawn(
+                drop(backend.spawn(
                     stall.shard.clone().run_members(move || Box::pin(router.ask_controller(MetadataVersion))),
                 ));
-                drop(host.spawn(stall.shard.clone().run_scrubber()));
+                drop(backend.spawn(stall.shard.clone().run_scrubber()));
             }
             opened.router.open(stall.shard.clone());
             opened.stalls.insert(id, stall);
@@ -78,11 +78,11 @@ impl<H: Host> Stalls<H> {
     }
 
     /// The shard that has the control groups, on the first core.
-    pub(crate) fn control(&self) -> &Rc<Shard<H>> {
+    pub(crate) fn control(&self) -> &Rc<Shard<B>> {
         &self.stalls[&CONTROLLER].shard
     }
 
-    pub(crate) fn shards(&self) -> Vec<Rc<Shard<H>>> {
+    pub(crate) fn shards(&self) -> Vec<Rc<Shard<B>>> {
         self.stalls.values().map(|stall| stall.shard.clone()).collect()
     }
 
@@ -93,7 +93,7 @@ impl<H: Host> Stalls<H> {
 
     /// Takes in what is said to this core while it serves. With a full queue it stands still, which the watchdog sees: then a
     /// connection is dropped.
-    pub(crate) fn take(&self, word: Word<H::Parts>) {
+    pub(crate) fn take(&self, word: Word<B::Parts>) {
         match word {
             Word::Follow(shard, follow) => drop(self.stalls[&shard].inbox.try_push(follow)),
             Word::Retention(policy) => {
@@ -140,20 +140,20 @@ impl<H: Host> Stalls<H> {
     }
 }
 
-impl<H: Host> Drop for Stalls<H> {
+impl<B: IoBackend> Drop for Stalls<B> {
     fn drop(&mut self) {
         self.stalls.values().for_each(|stall| stall.shard.forget_waiting());
     }
 }
 
-async fn open_stall<H: Host>(
-    host: &H,
+async fn open_stall<B: IoBackend>(
+    backend: &B,
     common: &Common,
     superblock: &Superblock,
     id: ShardId,
-    router: &Rc<Router<H>>,
-    lines: &Lines<H>,
-) -> Result<Stall<H>> {
+    router: &Rc<Router<B>>,
+    lines: &Lines<B>,
+) -> Result<Stall<B>> {
     let config = ShardConfig {
         node: superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node),
         members: match &superblock.member {
@@ -163,13 +163,13 @@ async fn open_stall<H: Host>(
         },
         log: shard_spec(&common.config.data, superblock, id, &common.config.limits),
         topic_defaults: common.config.topic_defaults.clone(),
-        seed: host.entropy(),
+        seed: backend.entropy(),
     };
-    let began = host.now();
-    let (shard, found) = Shard::open(host.clone(), config).await?;
+    let began = backend.now();
+    let (shard, found) = Shard::open(backend.clone(), config).await?;
     tracing::info!(
         shard = id.0,
-        ms = host.now().since(began).as_millis() as u64,
+        ms = backend.now().since(began).as_millis() as u64,
         frames = found.frames,
         bytes = found.bytes,
         torn = found.torn.is_some(),
@@ -187,10 +187,10 @@ async fn open_stall<H: Host>(
     };
     let server = Server::new(shard.clone(), router.clone(), status, common.open.clone());
     let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
-    drop(host.spawn(server.clone().run(incoming.clone())));
-    drop(host.spawn(server.clone().run_sweeper()));
+    drop(backend.spawn(server.clone().run(incoming.clone())));
+    drop(backend.spawn(server.clone().run_sweeper()));
     let lines = lines.clone();
     let report = move |report| lines.say(0, Word::Report(report));
-    drop(host.spawn(shard.clone().run_follower(inbox.clone(), report)));
+    drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
     Ok(Stall { shard, server, incoming, inbox })
 }

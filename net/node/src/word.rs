@@ -3,7 +3,7 @@
 
 use flumen_engine::control::{Follow, Report};
 use flumen_engine::retention::RetentionPolicy;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka_server::Arrival;
 use flumen_log::superblock::Superblock;
 use flumen_model::{NodeId, ShardId};
@@ -12,7 +12,7 @@ use flumen_peers::Member;
 use std::rc::Rc;
 
 /// One core's lines to all others.
-pub(crate) type Lines<H> = Rc<flumen_cores::Lines<Word<<H as Host>::Parts>>>;
+pub(crate) type Lines<B> = Rc<flumen_cores::Lines<Word<<B as IoBackend>::Parts>>>;
 
 /// A word to one core.
 pub(crate) enum Word<P> {

@@ -7,8 +7,8 @@ mod common;
 use bytes::Bytes;
 use common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
 use common::{Asker, config, run_node, values_of};
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::Api;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -31,7 +31,7 @@ const HOUR_MS: i64 = 3_600_000;
 fn on_a_node<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     change: impl FnOnce(&mut Limits),
-    client: impl FnOnce(MemHost) -> F + Send + 'static,
+    client: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     let kafka = listening(KAFKA.parse().unwrap(), 1);
     let mut config = NodeConfig { kafka: Some(kafka), ..config(1) };
@@ -44,8 +44,8 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
 struct Client(KafkaClient);
 
 impl Client {
-    async fn connect(host: &MemHost) -> Client {
-        Client(KafkaClient::connect(host).await)
+    async fn connect(backend: &MemBackend) -> Client {
+        Client(KafkaClient::connect(backend).await)
     }
 
     async fn create(&self, topic: &str, settings: &[(&str, &str)]) {
@@ -116,10 +116,10 @@ fn records_of_producers_that_tell_no_max_timestamp_are_found_by_time_and_go_with
     on_a_node(
         &MemWorld::new(),
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host).await;
+        |backend| async move {
+            let client = Client::connect(&backend).await;
             client.create("sarama", &[("retention.ms", "60000"), ("segment.bytes", "262144")]).await;
-            let began = host.wall_ms();
+            let began = backend.wall_ms();
             for codec in [Compression::None, Compression::Snappy] {
                 for number in 0..20 {
                     let now = began + number;
@@ -138,9 +138,9 @@ fn records_of_producers_that_tell_no_max_timestamp_are_found_by_time_and_go_with
                 "as Kafka stores it"
             );
             stored.check_crc().unwrap();
-            host.sleep(Duration::from_secs(70)).await;
+            backend.sleep(Duration::from_secs(70)).await;
             // The node has ended the silent connection.
-            let client = Client::connect(&host).await;
+            let client = Client::connect(&backend).await;
             assert_eq!(client.offset_of(7, "sarama", -2).await, (0, 80, -1), "all are over a minute old");
         },
     );
@@ -151,8 +151,8 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
     on_a_node(
         &MemWorld::new(),
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host).await;
+        |backend| async move {
+            let client = Client::connect(&backend).await;
             client.create("plain", &[("message.timestamp.after.max.ms", "3600000")]).await;
             client.create("default", &[]).await;
             let first_release =
@@ -160,7 +160,7 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
             client.create("unbounded", &first_release).await;
             client.create("recent", &[("message.timestamp.before.max.ms", "3600000")]).await;
             client.create("stamped", &[("message.timestamp.type", "LogAppendTime")]).await;
-            let now = host.wall_ms();
+            let now = backend.wall_ms();
             for codec in [Compression::None, Compression::Gzip] {
                 let one = |time: i64| batch(&[time], 500, codec);
                 let refused = client.produce("plain", &one(now * 1000)).await;
@@ -183,7 +183,7 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
                     assert_eq!(client.sent(topic, &one(time)).await.0, 0, "{topic} {time}");
                 }
             }
-            let asker = Asker::connect(&host, 0).await;
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.groups("plain").await[0];
             let batch = batch(&[now * 1000], 1, Compression::None);
             let request = wire::ProduceRequest { group, acks: wire::Acks::Quorum, batch };
@@ -197,8 +197,8 @@ fn a_lookup_by_time_names_the_record_whatever_its_batch_is_compressed_with() {
     on_a_node(
         &MemWorld::new(),
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host).await;
+        |backend| async move {
+            let client = Client::connect(&backend).await;
             client.create("packed", &[]).await;
             for (number, codec) in (0..).zip(Compression::ALL) {
                 let times: Vec<i64> = (0..50).map(|record| 10_000 * number + 10 * record).collect();
@@ -223,8 +223,8 @@ fn special_times_are_known_from_the_version_that_brought_them_and_others_are_uns
     on_a_node(
         &MemWorld::new(),
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host).await;
+        |backend| async move {
+            let client = Client::connect(&backend).await;
             client.create("times", &[]).await;
             client.sent("times", &batch(&[5_000], 1, Compression::None)).await;
             for version in [1, 4, 7, 8, 9, 10] {
@@ -258,8 +258,8 @@ fn roomy(limits: &mut Limits) {
 /// Beside what every new directory has.
 fn features(world: &MemWorld) -> u64 {
     let (tx, rx) = std::sync::mpsc::channel();
-    let main = move |host: MemHost| async move {
-        let block = Superblock::load(&host, Path::new("/data")).await.unwrap().unwrap();
+    let main = move |backend: MemBackend| async move {
+        let block = Superblock::load(&backend, Path::new("/data")).await.unwrap().unwrap();
         tx.send(block.features & !(flumen_log::superblock::Feature::WriteOnce as u64)).unwrap();
     };
     let machine = flumen_io::mem::MemMachine::new(world.clone(), 1);
@@ -274,8 +274,8 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
     let large = batch(&times, 1 << 20, Compression::None);
     assert!(large.len() > ORDINARY_BATCH_BYTES_MAX);
     let sent = large.clone();
-    on_a_node(&world, roomy, |host| async move {
-        let client = Client::connect(&host).await;
+    on_a_node(&world, roomy, |backend| async move {
+        let client = Client::connect(&backend).await;
         client.create("usual", &[]).await;
         client.create("large", &[("max.message.bytes", "15728640")]).await;
         assert_eq!(client.sent("usual", &sent).await.0, 10);
@@ -283,8 +283,8 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
     });
     assert_eq!(features(&world), 0, "nothing lies there that 4 MiB do not hold");
     let sent = large.clone();
-    on_a_node(&world, roomy, |host| async move {
-        let client = Client::connect(&host).await;
+    on_a_node(&world, roomy, |backend| async move {
+        let client = Client::connect(&backend).await;
         for number in 0..8 {
             assert_eq!(client.sent("large", &sent).await, (0, 1 + 5 * number));
         }
@@ -293,8 +293,8 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
     });
     assert_eq!(features(&world), 1);
     world.crash(3);
-    on_a_node(&world, roomy, |host| async move {
-        let client = Client::connect(&host).await;
+    on_a_node(&world, roomy, |backend| async move {
+        let client = Client::connect(&backend).await;
         for number in 0..8 {
             assert_eq!(client.fetch("large", 1 + 5 * number).await[16..], large[16..], "batch {number}");
         }
@@ -306,28 +306,28 @@ fn a_large_batch_is_taken_once_a_topic_wants_it_and_only_then_older_versions_are
 #[test]
 fn a_native_reader_is_told_of_a_batch_that_its_frames_cannot_hold_and_reads_on_behind_it() {
     let world = MemWorld::new();
-    on_a_node(&world, roomy, |host| async move {
-        let client = Client::connect(&host).await;
+    on_a_node(&world, roomy, |backend| async move {
+        let client = Client::connect(&backend).await;
         client.create("large", &[("max.message.bytes", "15728640")]).await;
         for (number, value_bytes) in (0..).zip([100, 5 << 20, 100]) {
             let batch = batch(&[1_000], value_bytes, Compression::None);
             assert_eq!(client.sent("large", &batch).await, (0, number));
         }
-        read_around(&host).await;
+        read_around(&backend).await;
     });
     // The same from disk.
-    on_a_node(&world, roomy, |host| async move { read_around(&host).await });
+    on_a_node(&world, roomy, |backend| async move { read_around(&backend).await });
 }
 
 #[test]
 fn a_worker_is_told_of_a_record_that_its_frames_cannot_hold_and_then_gets_what_lies_behind_it() {
-    on_a_node(&MemWorld::new(), roomy, |host| async move {
-        let client = Client::connect(&host).await;
+    on_a_node(&MemWorld::new(), roomy, |backend| async move {
+        let client = Client::connect(&backend).await;
         client.create("large", &[("queue", "true"), ("max.message.bytes", "15728640")]).await;
         for value_bytes in [5 << 20, 100] {
             client.sent("large", &batch(&[1_000], value_bytes, Compression::None)).await;
         }
-        let worker = Asker::connect_newest(&host, 0).await;
+        let worker = Asker::connect_newest(&backend, 0).await;
         let groups = worker.groups("large").await;
         let take = wire::TakeRequest { groups, worker: 1, records_max: 1, bytes_max: 65536, wait_ms: 0 };
         let error = worker.ask(&take).await.unwrap_err();
@@ -338,8 +338,8 @@ fn a_worker_is_told_of_a_record_that_its_frames_cannot_hold_and_then_gets_what_l
 }
 
 /// Reads the batches 0 and 2, and learns why 1 does not come.
-async fn read_around(host: &MemHost) {
-    let asker = Asker::connect(host, 0).await;
+async fn read_around(backend: &MemBackend) {
+    let asker = Asker::connect(backend, 0).await;
     let group = asker.groups("large").await[0];
     let subscribe = |handle, offset| wire::SubscribeRequest {
         group,
@@ -378,8 +378,8 @@ fn a_batch_beyond_the_journal_is_refused_with_the_journal_that_takes_it_and_hold
     on_a_node(
         &MemWorld::new(),
         |limits| *limits = Limits::small(),
-        |host| async move {
-            let client = Client::connect(&host).await;
+        |backend| async move {
+            let client = Client::connect(&backend).await;
             client.create("large", &[("max.message.bytes", "15728640")]).await;
             for (bytes, says) in
                 [(8 << 20, "journal_bytes of 137 MiB"), (40 << 20, "16777216"), (90 << 20, "16777216")]

@@ -4,7 +4,7 @@
 mod common;
 
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::{JOURNAL_FILES, Limits};
@@ -27,17 +27,17 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         1,
         config.clone(),
         |machine| machine,
-        move |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        move |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             for group in asker.create("quiet", partitions).await {
                 asker.produce(group, &[&"x".repeat(record_bytes)]).await.unwrap();
             }
             let (busy, large) = (asker.create("busy", 1).await[0], "x".repeat(256 << 10));
             for _ in 0..128 {
-                let acked = timeout(&host, Duration::from_secs(10), asker.produce(busy, &[&large])).await;
+                let acked = timeout(&backend, Duration::from_secs(10), asker.produce(busy, &[&large])).await;
                 acked.expect("the journal has room again").unwrap();
             }
-            host.sleep(Duration::from_secs(1)).await;
+            backend.sleep(Duration::from_secs(1)).await;
         },
     );
     run_node(
@@ -46,8 +46,8 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         1,
         config,
         |machine| machine,
-        move |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        move |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             for group in asker.groups("quiet").await {
                 assert_eq!(asker.read_all(group, 0).await.unwrap()[0].1.len(), record_bytes);
             }

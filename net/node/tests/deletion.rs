@@ -8,7 +8,7 @@ mod packed;
 
 use common::raw::request;
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{Chance, DiskFaults, Faults, MemMachine, MemWorld};
 use flumen_model::node::limits::Limits;
 use flumen_model::{GroupId, Offset};
@@ -117,19 +117,19 @@ fn delete_under_load(packed: &[u8], seed: u64) -> bool {
     DISK.set(Some(world.clone()));
     let hit = Arc::new(AtomicBool::new(false));
     let told = hit.clone();
-    let client = move |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = move |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let doomed = asker.groups("doomed").await;
         let topics = asker.ask(&MetadataRequest { topics: vec!["doomed".into()] }).await.unwrap().topics;
         let topic = topics[0].id.to_string();
         let kept = asker.groups("kept").await[0];
-        let writers = [doomed[0], doomed[1], kept].map(|group| load(&host, group));
+        let writers = [doomed[0], doomed[1], kept].map(|group| load(&backend, group));
         let (asked, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
-        let watched = host.spawn(watch(host.clone(), topic, asked.clone(), done.clone()));
-        host.sleep(Duration::from_micros(4_000 + seed * 777)).await;
+        let watched = backend.spawn(watch(backend.clone(), topic, asked.clone(), done.clone()));
+        backend.sleep(Duration::from_micros(4_000 + seed * 777)).await;
         asked.store(true, Ordering::Relaxed);
         asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
         done.store(true, Ordering::Relaxed);
         told.store(watched.await, Ordering::Relaxed);
         let [_, _, written] = writers;
@@ -153,11 +153,11 @@ const BEFORE: u64 = 9;
 const LOAD: u64 = 40;
 
 /// Writes with several batches on the way until the topic is gone or all is written; counts what is acked.
-fn load(host: &MemHost, group: GroupId) -> Arc<AtomicU64> {
+fn load(backend: &MemHost, group: GroupId) -> Arc<AtomicU64> {
     let acked = Arc::new(AtomicU64::new(BEFORE));
-    let (count, host) = (acked.clone(), host.clone());
-    let own = host.clone();
-    drop(host.spawn(async move {
+    let (count, backend) = (acked.clone(), backend.clone());
+    let own = backend.clone();
+    drop(backend.spawn(async move {
         let asker = Asker::connect(&own, 0).await;
         for first in (BEFORE..BEFORE + LOAD).step_by(4) {
             for number in first..first + 4 {
@@ -177,10 +177,10 @@ fn load(host: &MemHost, group: GroupId) -> Arc<AtomicU64> {
     acked
 }
 
-async fn watch(host: MemHost, topic: String, asked: Arc<AtomicBool>, done: Arc<AtomicBool>) -> bool {
+async fn watch(backend: MemHost, topic: String, asked: Arc<AtomicBool>, done: Arc<AtomicBool>) -> bool {
     let mut watch = Watch::default();
     while !asked.load(Ordering::Relaxed) {
-        host.sleep(Duration::from_micros(5)).await;
+        backend.sleep(Duration::from_micros(5)).await;
     }
     while !done.load(Ordering::Relaxed) {
         let world = DISK.with_borrow(|world| world.clone().expect("the test has put it there"));
@@ -188,7 +188,7 @@ async fn watch(host: MemHost, topic: String, asked: Arc<AtomicBool>, done: Arc<A
         // What the disk does takes longer; once the topic is gone there is time.
         let gone = watch.moved && watch.trash.is_empty();
         let pause = if gone { SECOND / 100 } else { Duration::from_micros(if watch.moved { 25 } else { 5 }) };
-        host.sleep(pause).await;
+        backend.sleep(pause).await;
     }
     assert!(watch.moved, "the topic's files went to the trash");
     watch.grew
@@ -197,8 +197,8 @@ async fn watch(host: MemHost, topic: String, asked: Arc<AtomicBool>, done: Arc<A
 /// Two topics with several segments each, and records that lie in the journal alone.
 fn two_topics() -> Vec<u8> {
     let world = formatted(config(1));
-    run_one(&world, 1, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 1, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let doomed = create(&asker, "doomed", 2).await;
         let kept = create(&asker, "kept", 1).await;
         for group in doomed.into_iter().chain(kept) {
@@ -220,11 +220,11 @@ fn nothing_writes_to_a_deleted_topic_once_its_files_are_in_the_trash() {
 fn delete_and_stop(world: &MemWorld, polls: u64) -> (bool, u64) {
     let acked = Arc::new(AtomicBool::new(false));
     let told = acked.clone();
-    let client = |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
         asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
         told.store(true, Ordering::Relaxed);
-        host.sleep(SECOND / 5).await;
+        backend.sleep(SECOND / 5).await;
     };
     let seen = run_node(world, 3, 1, config(1), |machine| machine.stop_after_polls(polls), client);
     assert_eq!(seen.failed.get(), None, "{polls} polls");
@@ -235,15 +235,15 @@ fn delete_and_stop(world: &MemWorld, polls: u64) -> (bool, u64) {
 fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
     let gone = Arc::new(AtomicBool::new(false));
     let told = gone.clone();
-    let client = move |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = move |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
         is_whole(&asker, asker.groups("kept").await[0], BEFORE, BYTES).await;
         let doomed = asker.groups("doomed").await;
         told.store(doomed.is_empty(), Ordering::Relaxed);
         for group in doomed {
             is_whole(&asker, group, BEFORE, BYTES).await;
         }
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
     };
     let seen = run_one(world, 4, client);
     assert_eq!(seen.failed.get(), None, "{what}");
@@ -280,7 +280,14 @@ fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_whole_or_nothing_of_it() {
         let has_place = topic_folders(&world).len() == 2;
         if polls % 3 == 0 {
             let again = |machine: MemMachine| machine.stop_after_polls(polls * 7 % all);
-            run_node(&world, polls, 1, config(1), again, |host| async move { host.sleep(SECOND).await });
+            run_node(
+                &world,
+                polls,
+                1,
+                config(1),
+                again,
+                |backend| async move { backend.sleep(SECOND).await },
+            );
             world.crash(polls + 1);
         }
         let gone = is_gone_or_whole(&world, acked, &what);
@@ -296,19 +303,19 @@ fn a_crash_at_any_step_of_a_deletion_leaves_the_topic_whole_or_nothing_of_it() {
 fn what_recovery_brings_back_of_a_deleted_topic_leaves_no_files_however_late_it_is_written() {
     for seed in 0..12 {
         let world = formatted(config(1));
-        run_one(&world, seed, |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        run_one(&world, seed, |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let doomed = create(&asker, "doomed", 1).await;
             fill(&asker, doomed[0], 0, 3, BYTES).await;
             asker.ask(&DeleteTopicRequest { name: "doomed".into() }).await.unwrap();
-            host.sleep(SECOND).await;
+            backend.sleep(SECOND).await;
         });
         assert!(topic_folders(&world).is_empty());
         // The journal has its records still, and nobody asks for its purge again.
         let slow = Chance::per_million(500_000).on(&["/t/"]);
         let disk = DiskFaults { slow, slow_most: SECOND / 10, ..DiskFaults::default() };
         world.set_faults(Faults { disk, ..Faults::default() });
-        run_one(&world, seed, |host| async move { host.sleep(10 * SECOND).await });
+        run_one(&world, seed, |backend| async move { backend.sleep(10 * SECOND).await });
         assert!(topic_folders(&world).is_empty(), "seed {seed}: {:?}", topic_folders(&world));
     }
 }

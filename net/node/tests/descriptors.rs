@@ -6,7 +6,7 @@ mod common;
 
 use common::raw::{Raw, opening};
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, GroupId, Offset};
@@ -46,25 +46,25 @@ async fn assert_records(asker: &Asker, groups: &[GroupId], count: usize) {
 #[test]
 fn a_node_without_descriptors_goes_on_acking_and_stores_everything_once_there_are_some() {
     let world = MemWorld::new();
-    let seen = run_one(&world, 1, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let seen = run_one(&world, 1, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups = create(&asker).await;
         produce(&asker, &groups).await;
-        host.sleep(2 * SECOND).await;
-        host.world().set_descriptors_max(0);
+        backend.sleep(2 * SECOND).await;
+        backend.world().set_descriptors_max(0);
         produce(&asker, &groups).await;
         produce(&asker, &groups).await;
         // Trims, the watch over free space and checkpoints want files meanwhile, too.
         asker.ask(&TrimRequest { group: groups[0], before_offset: Offset(1) }).await.unwrap();
-        host.sleep(20 * SECOND).await;
-        host.world().set_descriptors_max(usize::MAX);
-        host.sleep(5 * SECOND).await;
+        backend.sleep(20 * SECOND).await;
+        backend.world().set_descriptors_max(usize::MAX);
+        backend.sleep(5 * SECOND).await;
         produce(&asker, &groups).await;
         assert_records(&asker, &groups[1..], 4).await;
     });
     assert_eq!(seen.failed.get(), None);
-    run_one(&world, 2, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 2, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups = asker.groups("orders").await;
         assert_records(&asker, &groups[1..], 4).await;
     });
@@ -73,14 +73,14 @@ fn a_node_without_descriptors_goes_on_acking_and_stores_everything_once_there_ar
 #[test]
 fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_never_called_damaged() {
     let world = MemWorld::new();
-    let seen = run_one(&world, 1, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let seen = run_one(&world, 1, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups = create(&asker).await;
         for _ in 0..3 {
             produce(&asker, &groups).await;
         }
-        host.sleep(2 * SECOND).await;
-        host.world().set_descriptors_max(0);
+        backend.sleep(2 * SECOND).await;
+        backend.world().set_descriptors_max(0);
         let mut refused = 0;
         for group in &groups {
             if let Err(error) = asker.read_all(*group, 0).await {
@@ -89,7 +89,7 @@ fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_ne
             }
         }
         assert!(refused > PARTITIONS / 2, "only {refused} needed a file");
-        host.world().set_descriptors_max(usize::MAX);
+        backend.world().set_descriptors_max(usize::MAX);
         assert_records(&asker, &groups, 3).await;
         produce(&asker, &groups).await;
     });
@@ -98,21 +98,21 @@ fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_ne
 
 #[test]
 fn connections_that_are_refused_take_no_place_from_others_however_many_there_are() {
-    run_one(&MemWorld::new(), 1, |host| async move {
+    run_one(&MemWorld::new(), 1, |backend| async move {
         let mut served = Vec::new();
         for _ in 0..Limits::simulation().connections_max {
-            served.push(Raw::greeted(&host, 0).await);
+            served.push(Raw::greeted(&backend, 0).await);
         }
         let mut refused = Vec::new();
         for _ in 0..200 {
-            let one = Raw::connect(&host).await;
+            let one = Raw::connect(&backend).await;
             let _ = one.send(opening(0)).await;
             refused.push(one);
         }
         served.pop();
-        host.sleep(SECOND / 10).await;
+        backend.sleep(SECOND / 10).await;
         // The refused ones still hold on to their ends.
-        served.push(Raw::greeted(&host, 0).await);
+        served.push(Raw::greeted(&backend, 0).await);
         let last = refused.pop().unwrap().frame().await;
         assert!(!matches!(last, Ok(Some(_))), "so many at once are only closed");
         let first = refused.remove(0).frame().await.unwrap().and_then(|frame| frame.refusal());
@@ -124,13 +124,13 @@ fn connections_that_are_refused_take_no_place_from_others_however_many_there_are
 fn a_journal_that_must_grow_waits_for_a_descriptor() {
     let limits = Limits { journal_bytes: 16 << 20, ..config(1).limits };
     let config = NodeConfig { limits, ..config(1) };
-    let client = |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups = create(&asker).await;
-        host.sleep(2 * SECOND).await;
-        host.world().set_descriptors_max(0);
-        let later = host.clone();
-        drop(host.spawn(async move {
+        backend.sleep(2 * SECOND).await;
+        backend.world().set_descriptors_max(0);
+        let later = backend.clone();
+        drop(backend.spawn(async move {
             later.sleep(20 * SECOND).await;
             later.world().set_descriptors_max(usize::MAX);
         }));
@@ -147,7 +147,7 @@ fn a_journal_that_must_grow_waits_for_a_descriptor() {
                 CommitPositionsRequest { subscription: "s".into(), positions: vec![position(count % 2)] };
             asker.ask(&commit).await.unwrap();
         }
-        assert!(host.now().0 > 22_000_000_000, "it had to wait");
+        assert!(backend.now().0 > 22_000_000_000, "it had to wait");
         assert_records(&asker, &groups, 1).await;
     };
     let seen = run_node(&MemWorld::new(), 1, 1, config, |machine| machine, client);

@@ -6,7 +6,7 @@ mod common;
 
 use common::*;
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_io::{Host, Listener, Machine};
+use flumen_io::{IoBackend, Listener, Machine};
 use flumen_model::Code;
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, KafkaConfig, KafkaListener, Main, NodeConfig};
@@ -33,11 +33,11 @@ fn a_port_that_is_taken_shows_before_anything_is_written() {
         let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
         let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, with_kafka(1), seen.clone(), handle);
         let eyes = seen.clone();
-        all.push(Box::new(move |host: MemHost| {
+        all.push(Box::new(move |backend: MemHost| {
             Box::pin(async move {
-                let _listener = host.listen(taken.parse().unwrap()).await.unwrap();
+                let _listener = backend.listen(taken.parse().unwrap()).await.unwrap();
                 while eyes.failed.get().is_none() {
-                    host.sleep(Duration::from_millis(1)).await;
+                    backend.sleep(Duration::from_millis(1)).await;
                 }
             })
         }));
@@ -56,14 +56,14 @@ fn a_port_that_a_killed_node_still_has_is_waited_for() {
         let mut machine = MemMachine::new(MemWorld::new(), 1);
         let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
         let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, with_kafka(1), seen.clone(), handle.clone());
-        all.push(Box::new(move |host: MemHost| {
+        all.push(Box::new(move |backend: MemHost| {
             Box::pin(async move {
-                let listener = host.listen(taken.parse().unwrap()).await.unwrap();
-                host.sleep(Duration::from_millis(500)).await;
+                let listener = backend.listen(taken.parse().unwrap()).await.unwrap();
+                backend.sleep(Duration::from_millis(500)).await;
                 listener.close();
                 drop(listener);
                 while seen.ready.get().is_none() && seen.failed.get().is_none() {
-                    host.sleep(Duration::from_millis(1)).await;
+                    backend.sleep(Duration::from_millis(1)).await;
                 }
                 assert_eq!(seen.failed.get(), None, "{taken}");
                 handle.stop();
@@ -84,8 +84,8 @@ fn what_a_formatting_with_more_shards_left_is_gone_with_the_next() {
     assert!(seen.ready.get().is_none() && is_of("/data/shard-00"), "it was cut off in the middle");
     let more = (1..4).filter(|shard| is_of(&format!("/data/shard-0{shard}"))).count();
     assert!(more > 0, "there is something to remove");
-    run_one(&world, 2, |host| async move {
-        let entries = host.list_dir("/data".as_ref()).await.unwrap();
+    run_one(&world, 2, |backend| async move {
+        let entries = backend.list_dir("/data".as_ref()).await.unwrap();
         let shards = entries.iter().filter(|path| path.to_string_lossy().contains("shard-"));
         assert_eq!(shards.count(), 1, "{entries:?}");
     });

@@ -6,7 +6,7 @@ mod common;
 
 use common::kafka::{KafkaClient, listening, name, text};
 use common::{Asker, config, run_node};
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, StrBytes, codes};
@@ -20,7 +20,7 @@ const KAFKA: u16 = 9092;
 
 fn on_a_node<F: Future<Output = ()> + 'static>(
     broker_per_core: bool,
-    client: impl FnOnce(MemHost) -> F + Send + 'static,
+    client: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     let kafka = KafkaConfig { broker_per_core, ..listening(([127, 0, 0, 1], KAFKA).into(), 1) };
     let mut config = NodeConfig { kafka: Some(kafka), ..config(2) };
@@ -33,8 +33,8 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
 struct Client(KafkaClient);
 
 impl Client {
-    async fn connect(host: &MemHost, port: u16) -> Client {
-        Client(KafkaClient::connect_to(host, ([127, 0, 0, 1], port).into()).await.unwrap())
+    async fn connect(backend: &MemBackend, port: u16) -> Client {
+        Client(KafkaClient::connect_to(backend, ([127, 0, 0, 1], port).into()).await.unwrap())
     }
 
     /// Commits offset 3 of the topic's first partitions in one request; the codes of the answer.
@@ -77,11 +77,11 @@ fn orders() -> TopicName {
 #[test]
 fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() {
     for broker_per_core in [true, false] {
-        on_a_node(broker_per_core, move |host| async move {
-            let native = Asker::connect(&host, 0).await;
+        on_a_node(broker_per_core, move |backend| async move {
+            let native = Asker::connect(&backend, 0).await;
             native.create("orders", 1).await;
-            let first = Client::connect(&host, KAFKA).await;
-            let second = Client::connect(&host, KAFKA + u16::from(broker_per_core)).await;
+            let first = Client::connect(&backend, KAFKA).await;
+            let second = Client::connect(&backend, KAFKA + u16::from(broker_per_core)).await;
             assert_eq!(second.commit("billing", "", 1).await, [codes::NONE]);
             assert_eq!(first.groups().await, ["billing"]);
             // The coordinator is asked so often that the connection moves to its core: it stays one to this broker.
@@ -96,9 +96,9 @@ fn each_group_is_listed_by_one_broker_and_by_every_connection_of_a_single_one() 
 
 #[test]
 fn what_clients_cannot_change_is_refused_with_codes_that_they_take_for_final() {
-    on_a_node(false, |host| async move {
-        Asker::connect(&host, 0).await.create("orders", 1_000).await;
-        let client = Client::connect(&host, KAFKA).await;
+    on_a_node(false, |backend| async move {
+        Asker::connect(&backend, 0).await.create("orders", 1_000).await;
+        let client = Client::connect(&backend, KAFKA).await;
         // More than the log takes at once.
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 1_000).await, [28; 1_000]);
         assert_eq!(client.commit("billing", &"m".repeat(4_000), 10).await, [codes::NONE; 10]);
@@ -112,8 +112,8 @@ fn what_clients_cannot_change_is_refused_with_codes_that_they_take_for_final() {
 
 #[test]
 fn nobody_coordinates_transactions_and_producers_are_told_for_good() {
-    on_a_node(false, |host| async move {
-        let client = Client::connect(&host, KAFKA).await;
+    on_a_node(false, |backend| async move {
+        let client = Client::connect(&backend, KAFKA).await;
         for version in 1..=6 {
             let request = FindCoordinatorRequest::default().with_key_type(1);
             let request = match version {
@@ -131,10 +131,10 @@ fn nobody_coordinates_transactions_and_producers_are_told_for_good() {
 #[test]
 fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_gets_such_a_name() {
     const NAME: &str = "billing/eu:1 @home";
-    on_a_node(false, |host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(false, |backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let group = native.create("orders", 1).await[0];
-        let client = Client::connect(&host, KAFKA).await;
+        let client = Client::connect(&backend, KAFKA).await;
         assert_eq!(client.commit(NAME, "", 1).await, [codes::NONE]);
         assert_eq!(native.ask(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
         let position = Position { group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
@@ -144,7 +144,7 @@ fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_ge
         };
         // From both cores.
         for shard in [0, 1] {
-            Asker::connect(&host, shard).await.ask(&reset(NAME)).await.unwrap();
+            Asker::connect(&backend, shard).await.ask(&reset(NAME)).await.unwrap();
         }
         let fetch = FetchPositionsRequest { subscription: NAME.to_owned() };
         assert_eq!(native.ask(&fetch).await.unwrap().positions[0].offset, Offset(0));
@@ -157,9 +157,9 @@ fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_ge
 
 #[test]
 fn consumers_that_leave_the_sharing_to_the_coordinator_are_shown_with_their_type_and_what_they_have() {
-    on_a_node(false, |host| async move {
-        Asker::connect(&host, 0).await.create("orders", 3).await;
-        let client = Client::connect(&host, KAFKA).await;
+    on_a_node(false, |backend| async move {
+        Asker::connect(&backend, 0).await.create("orders", 3).await;
+        let client = Client::connect(&backend, KAFKA).await;
         client.commit("classic", "", 1).await;
         let joins = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(GroupId(text("billing")))

@@ -8,8 +8,8 @@ use bytes::{Buf, Bytes};
 use common::kafka::{KAFKA, KafkaClient, name, newest, produce, text};
 use common::{Asker, config, run_node, values_of};
 use flumen_io::local::{join2, timeout};
-use flumen_io::mem::{MemHost, MemWorld};
-use flumen_io::{Host, Stream};
+use flumen_io::mem::{MemBackend, MemWorld};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::client::{self, Decodable};
 use flumen_kafka::examples::{example, frame};
 use flumen_kafka::messages::*;
@@ -22,13 +22,13 @@ use std::time::Duration;
 const OUTSIDE: &str = "127.0.0.1:9093";
 const SECOND: Duration = Duration::from_secs(1);
 
-fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F + Send + 'static) {
+fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemBackend) -> F + Send + 'static) {
     on_a_node_of(&MemWorld::new(), client);
 }
 
 fn on_a_node_of<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
-    client: impl FnOnce(MemHost) -> F + Send + 'static,
+    client: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     let told = Advertised { host: "logs.example.net".to_owned(), port: Some(19092) };
     let kafka = KafkaConfig {
@@ -64,14 +64,14 @@ fn fetch(topic: &str, partitions: i32, wait_ms: i32) -> FetchRequest {
 
 #[test]
 fn one_log_has_two_faces_and_the_same_bytes() {
-    on_a_node(|host| async move {
-        let (native, kafka) = (Asker::connect(&host, 0).await, KafkaClient::connect(&host).await);
+    on_a_node(|backend| async move {
+        let (native, kafka) = (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let group = native.create("faces", 1).await[0];
-        let native = Asker::connect(&host, 0).await;
+        let native = Asker::connect(&backend, 0).await;
         let owner = match native.produce(group, &["native"]).await {
             Ok(_) => native,
             Err(_) => {
-                let other = Asker::connect(&host, 1).await;
+                let other = Asker::connect(&backend, 1).await;
                 other.produce(group, &["native"]).await.unwrap();
                 other
             }
@@ -97,8 +97,8 @@ fn one_log_has_two_faces_and_the_same_bytes() {
 
 #[test]
 fn appends_to_partitions_of_all_cores_are_answered_in_the_order_of_the_requests() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         assert_eq!(client.partitions("orders").await, 4, "created by being asked for");
         let burst: Vec<u8> =
             (0..400).flat_map(|number| produce("orders", number / 10 % 4, -1, number, "v")).collect();
@@ -114,8 +114,8 @@ fn appends_to_partitions_of_all_cores_are_answered_in_the_order_of_the_requests(
 
 #[test]
 fn a_connection_that_moves_to_the_owning_core_takes_its_requests_along() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         assert_eq!(client.partitions("moved").await, 4);
         // Long enough runs for one partition that the connection moves in the middle of them.
         for partition in 0..4 {
@@ -135,8 +135,8 @@ fn a_connection_that_moves_to_the_owning_core_takes_its_requests_along() {
 #[test]
 fn what_is_read_ahead_from_disk_is_what_comes_next() {
     const RECORDS: i64 = 400;
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         client.partitions("stored").await;
         // A few times what memory keeps.
         let value = |partition: i32, number: i64| format!("{partition} {number} {}", "x".repeat(4000));
@@ -170,9 +170,9 @@ fn what_is_read_ahead_from_disk_is_what_comes_next() {
 
 #[test]
 fn each_listener_tells_its_own_address() {
-    on_a_node(|host| async move {
+    on_a_node(|backend| async move {
         for (address, told) in [(KAFKA, ("127.0.0.1", 9092)), (OUTSIDE, ("logs.example.net", 19092))] {
-            let client = KafkaClient::connect_to(&host, address.parse().unwrap()).await.unwrap();
+            let client = KafkaClient::connect_to(&backend, address.parse().unwrap()).await.unwrap();
             let request = MetadataRequest::default().with_topics(Some(Vec::new()));
             let answer: MetadataResponse = client.ask(Api::Metadata, &request).await;
             let brokers: Vec<_> =
@@ -184,8 +184,8 @@ fn each_listener_tells_its_own_address() {
 
 #[test]
 fn a_commit_for_a_group_that_is_not_there_is_refused_in_words_that_the_client_knows() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         client.partitions("read").await;
         for (version, code) in [(8, 22), (9, 69)] {
             let part =
@@ -204,8 +204,8 @@ fn a_commit_for_a_group_that_is_not_there_is_refused_in_words_that_the_client_kn
 
 #[test]
 fn acks_0_has_no_answer_and_a_refused_one_ends_the_connection() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         client.partitions("quiet").await;
         client.send(produce("quiet", 0, 0, 7, "unheard")).await;
         assert_eq!(client.partitions("quiet").await, 4, "the next answer is that of the next request");
@@ -216,23 +216,23 @@ fn acks_0_has_no_answer_and_a_refused_one_ends_the_connection() {
 
 #[test]
 fn a_fetch_over_all_cores_wakes_for_a_record_on_any() {
-    on_a_node(|host| async move {
-        let (reader, writer) = (KafkaClient::connect(&host).await, KafkaClient::connect(&host).await);
+    on_a_node(|backend| async move {
+        let (reader, writer) = (KafkaClient::connect(&backend).await, KafkaClient::connect(&backend).await);
         reader.partitions("news").await;
         for partition in 0..4 {
             let mut request = fetch("news", 4, 60_000);
             request.topics[0].partitions.iter_mut().for_each(|part| {
                 part.fetch_offset = i64::from(part.partition < partition);
             });
-            let began = host.now();
+            let began = backend.now();
             let writes = async {
-                host.sleep(SECOND).await;
+                backend.sleep(SECOND).await;
                 writer.send(produce("news", partition, -1, 1, "now")).await;
                 writer.answer().await.unwrap();
             };
             let (fetched, ()) =
                 join2(reader.ask_in::<FetchResponse>(Api::Fetch, FETCH, &request), writes).await;
-            let took = host.now().since(began);
+            let took = backend.now().since(began);
             assert!((SECOND..2 * SECOND).contains(&took), "{took:?}");
             let parts = &fetched.responses[0].partitions;
             let with_records =
@@ -244,8 +244,8 @@ fn a_fetch_over_all_cores_wakes_for_a_record_on_any() {
 
 #[test]
 fn a_fetch_that_names_all_it_wants_needs_no_session() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         client.partitions("whole").await;
         for (id, epoch, error) in [(0, 0, 0), (0, -1, 0), (-1, -1, 0), (7, 0, 0), (7, -1, 0), (7, 1, 70)] {
             let request = fetch("whole", 1, 0);
@@ -259,10 +259,10 @@ fn a_fetch_that_names_all_it_wants_needs_no_session() {
 
 #[test]
 fn in_a_session_a_client_names_what_changes_and_hears_what_is_new_on_whatever_core() {
-    on_a_node(|host| async move {
+    on_a_node(|backend| async move {
         // Those of the other core draw the connection there, with its session.
         for partition in 0..4 {
-            let client = KafkaClient::connect(&host).await;
+            let client = KafkaClient::connect(&backend).await;
             client.partitions("session").await;
             let mut wanted = fetch("session", 4, 0);
             wanted.session_epoch = 0;
@@ -298,8 +298,8 @@ fn in_a_session_a_client_names_what_changes_and_hears_what_is_new_on_whatever_co
 fn the_ends_of_leader_epochs_are_found_after_a_restart() {
     let world = MemWorld::new();
     for life in 0..2_i64 {
-        on_a_node_of(&world, move |host| async move {
-            let client = KafkaClient::connect(&host).await;
+        on_a_node_of(&world, move |backend| async move {
+            let client = KafkaClient::connect(&backend).await;
             let wanted = metadata_request::MetadataRequestTopic::default().with_name(Some(name("epochs")));
             let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
             let metadata: MetadataResponse = client.ask(Api::Metadata, &request).await;
@@ -332,19 +332,19 @@ fn the_ends_of_leader_epochs_are_found_after_a_restart() {
 
 #[test]
 fn whoever_announces_much_and_sends_little_does_not_hold_up_others_for_long() {
-    on_a_node(|host| async move {
+    on_a_node(|backend| async move {
         // Connections go to the two cores by turns: the first and the third share one, and its memory.
         let (liar, _other, client) = (
-            KafkaClient::connect(&host).await,
-            KafkaClient::connect(&host).await,
-            KafkaClient::connect(&host).await,
+            KafkaClient::connect(&backend).await,
+            KafkaClient::connect(&backend).await,
+            KafkaClient::connect(&backend).await,
         );
         assert_eq!(client.partitions("large").await, 4);
         let announced = [&(1_900_000_u32).to_be_bytes()[..], &[0; 100_000]].concat();
         liar.send(announced).await;
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
         client.send(produce("large", 0, -1, 1, &"x".repeat(300_000))).await;
-        let answer = timeout(&host, 10 * SECOND, client.answer()).await.expect("it has its turn");
+        let answer = timeout(&backend, 10 * SECOND, client.answer()).await.expect("it has its turn");
         let header = Header { api: Api::Produce, version: 12, correlation: 1 };
         let answer: ProduceResponse = read(header, answer.unwrap());
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
@@ -354,8 +354,8 @@ fn whoever_announces_much_and_sends_little_does_not_hold_up_others_for_long() {
 
 #[test]
 fn topics_are_described_page_by_page() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         for topic in ["a", "b", "c"] {
             assert_eq!(client.partitions(topic).await, 4);
         }
@@ -387,8 +387,8 @@ fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once
     use create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
     use create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         let topic = |topic, brokers: &[i32]| {
             let assignments = brokers.iter().zip(0..).map(|(broker, number)| {
                 CreatableReplicaAssignment::default()
@@ -436,8 +436,8 @@ fn a_client_may_place_partitions_where_they_lie_anyway_and_names_each_topic_once
 
 #[test]
 fn a_newer_api_versions_is_answered_in_version_0_and_the_connection_lives() {
-    on_a_node(|host| async move {
-        let client = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let client = KafkaClient::connect(&backend).await;
         let header = Header { api: Api::ApiVersions, version: newest(Api::ApiVersions), correlation: 5 };
         let mut newer = frame(header, &example(header));
         newer[6..8].copy_from_slice(&99_i16.to_be_bytes());
@@ -451,14 +451,14 @@ fn a_newer_api_versions_is_answered_in_version_0_and_the_connection_lives() {
 
 #[test]
 fn every_api_is_answered_in_every_version() {
-    on_a_node(|host| async move {
+    on_a_node(|backend| async move {
         for row in APIS {
             for version in row.versions.clone() {
-                let client = KafkaClient::connect(&host).await;
+                let client = KafkaClient::connect(&backend).await;
                 let header = Header { api: row.api, version, correlation: 77 };
                 client.send(frame(header, &example(header))).await;
                 let answer =
-                    timeout(&host, 90 * SECOND, client.answer()).await.expect("it is answered in time");
+                    timeout(&backend, 90 * SECOND, client.answer()).await.expect("it is answered in time");
                 let mut answer = answer.unwrap_or_else(|| panic!("{header:?} ended the connection"));
                 assert_eq!(answer.get_i32(), 77, "{header:?}");
             }
@@ -468,8 +468,8 @@ fn every_api_is_answered_in_every_version() {
 
 #[test]
 fn requests_cut_anywhere_and_changed_anywhere_harm_nobody_else() {
-    on_a_node(|host| async move {
-        let bystander = KafkaClient::connect(&host).await;
+    on_a_node(|backend| async move {
+        let bystander = KafkaClient::connect(&backend).await;
         for row in APIS {
             let header = Header { api: row.api, version: newest(row.api), correlation: 1 };
             let whole = frame(header, &example(header));
@@ -479,11 +479,11 @@ fn requests_cut_anywhere_and_changed_anywhere_harm_nobody_else() {
                 let mut flipped = whole.clone();
                 flipped[at] ^= 0xff;
                 for bytes in [cut, flipped] {
-                    let client = KafkaClient::connect(&host).await;
+                    let client = KafkaClient::connect(&backend).await;
                     client.send(bytes).await;
                     let _ = client.stream.shutdown(std::net::Shutdown::Write);
                     // An answer or an end, but not for ever: some are asked to wait.
-                    let _ = timeout(&host, SECOND, client.answer()).await;
+                    let _ = timeout(&backend, SECOND, client.answer()).await;
                 }
             }
             assert_eq!(bystander.partitions("served").await, 4, "after {}", row.name);

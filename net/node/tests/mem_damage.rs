@@ -4,7 +4,7 @@
 mod common;
 
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Offset, PartitionNumber};
@@ -58,8 +58,8 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
 
     // Twice: the damage is remembered even when the journal has moved on.
     for seed in [2, 3] {
-        run_one(&world, seed, |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        run_one(&world, seed, |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.groups("orders").await[0];
             let read = asker.read_all(group, 0).await;
             let read = read.expect_err("a reader is told at the damage, not that it is at the end");
@@ -87,8 +87,8 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
         PartitionNumber(0),
     );
     assert_eq!(again.unwrap_err().code, Code::InvalidRequest, "there is nothing left to accept");
-    run_one(&world, 6, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 6, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.groups("orders").await[0];
         assert_eq!(asker.produce(group, &["after"]).await, Ok(Offset(30)));
         let read = asker.read_all(group, 0).await.unwrap();
@@ -109,8 +109,8 @@ fn a_reader_of_the_lost_end_of_a_log_skips_nothing_after_a_repair() {
         let machine = MemMachine::new(world.clone(), 3);
         accept_loss(machine, "/data".into(), Limits::simulation(), "orders".into(), PartitionNumber(0))
             .unwrap();
-        run_one(&world, 4, |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        run_one(&world, 4, |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.groups("orders").await[0];
             assert_eq!(asker.read_all(group, 30).await, Ok(Vec::new()));
             let first = asker.produce(group, &["a", "b"]).await.unwrap().0;
@@ -144,11 +144,11 @@ fn refusal(world: &MemWorld, seed: u64) -> flumen_model::Error {
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, config(2), seen.clone(), handle.clone());
     let eyes = seen.clone();
-    all.push(Box::new(move |host: MemHost| {
+    all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
             while eyes.failed.get().is_none() {
                 assert!(eyes.ready.get().is_none(), "the node serves");
-                host.sleep(Duration::from_millis(1)).await;
+                backend.sleep(Duration::from_millis(1)).await;
             }
             handle.stop();
         })
@@ -167,9 +167,9 @@ fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing
             1,
             config(2),
             |machine| machine,
-            move |host| async move {
-                Asker::connect(&host, 0).await.create(name, 2).await;
-                let asker = Asker::connect(&host, 1).await;
+            move |backend| async move {
+                Asker::connect(&backend, 0).await.create(name, 2).await;
+                let asker = Asker::connect(&backend, 1).await;
                 let group = asker.groups(name).await[1];
                 assert_eq!(asker.produce(group, &[name]).await, Ok(Offset(0)));
             },
@@ -193,8 +193,8 @@ fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing
         1,
         config(2),
         |machine| machine,
-        |host| async move {
-            let asker = Asker::connect(&host, 1).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 1).await;
             let group = asker.groups("second").await[1];
             assert_eq!(asker.read_all(group, 0).await, Ok(vec![(0, "second".to_string())]));
         },

@@ -31,8 +31,8 @@ fn rot_a_commit(world: &MemWorld) {
 #[test]
 fn damaged_positions_are_refused_and_every_topic_is_served() {
     let world = MemWorld::new();
-    let filled = |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let filled = |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.create("orders", 1).await[0];
         for number in 0..5 {
             asker.produce(group, &["one"]).await.unwrap();
@@ -43,8 +43,8 @@ fn damaged_positions_are_refused_and_every_topic_is_served() {
     rot_a_commit(&world);
     // Twice: the damage is remembered.
     for seed in [2, 3] {
-        let asks = move |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        let asks = move |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.groups("orders").await[0];
             assert!(asker.produce(group, &["more"]).await.is_ok());
             let fetch = FetchPositionsRequest { subscription: SUBSCRIPTION.into() };

@@ -5,7 +5,7 @@
 mod common;
 
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{DiskOp, MemMachine, MemWorld};
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES, Limits};
 use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result};
@@ -36,8 +36,8 @@ fn filled() -> MemWorld {
         1,
         config(1),
         |machine| machine.poll_budget(50_000_000),
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let orders = asker.create("orders", 1).await[0];
             let other = asker.create("other", 1).await[0];
             for number in 0..ORDERS {
@@ -118,10 +118,10 @@ fn run<F>(
         1,
         config(1),
         |machine| machine.poll_budget(50_000_000),
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let (orders, other) = (asker.groups("orders").await[0], asker.groups("other").await[0]);
-            client(host, asker, orders, other).await;
+            client(backend, asker, orders, other).await;
         },
     );
 }
@@ -299,14 +299,14 @@ fn rot_in_the_last_segment_costs_its_chunk_and_the_log_goes_on_at_its_end() {
     assert_eq!((given_up.len(), given_up[0].0), (1, Offset(lost.start)));
     let lost = lost.start..given_up[0].1.0;
     assert!(lost.end == ORDERS && is_whole(&checked(&world)));
-    run(&world, 4, move |host, asker, orders, _| async move {
+    run(&world, 4, move |backend, asker, orders, _| async move {
         assert_eq!(read_up(&asker, orders).await, (orders_without(&lost, ORDERS), None));
         // A subscriber in the lost end waits there, and goes on with what comes.
-        let subscriber = Asker::connect(&host, 0).await;
+        let subscriber = Asker::connect(&backend, 0).await;
         let offset = Offset(lost.start + 1);
         let request = SubscribeRequest { group: orders, handle: 9, offset, credit_bytes: 20_000 };
         subscriber.ask(&request).await.unwrap();
-        host.sleep(std::time::Duration::from_millis(100)).await;
+        backend.sleep(std::time::Duration::from_millis(100)).await;
         assert_eq!(fetch(&asker, orders, lost.start + 1).await, Ok(vec![]));
         assert_eq!(asker.produce(orders, &[&order(ORDERS)]).await, Ok(Offset(ORDERS)), "at the old end");
         assert_eq!(fetch(&asker, orders, lost.start + 1).await, Ok(vec![(ORDERS, order(ORDERS))]));
@@ -321,10 +321,10 @@ fn rot_in_the_last_segment_costs_its_chunk_and_the_log_goes_on_at_its_end() {
 fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BTreeSet<(u64, String)>, bool) {
     let (acked, hear) = mpsc::channel();
     let (met, heard) = mpsc::channel();
-    let client = move |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = move |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let orders = asker.groups("orders").await[0];
-        let producer = Asker::connect(&host, 0).await;
+        let producer = Asker::connect(&backend, 0).await;
         let value = move |number: u32| format!("late {seed} {number}");
         for number in 1..200 {
             let batch = batch(&[&value(number)]);
@@ -333,7 +333,7 @@ fn killed_while_found(world: &MemWorld, seed: u64, from: u64, polls: u64) -> (BT
             encode_request(1_000 + number, &request, &mut out).unwrap();
             producer.send(out.freeze()).await;
         }
-        let replies = host.spawn(async move {
+        let replies = backend.spawn(async move {
             while let Some((correlation, body)) = producer.reply().await {
                 if let Ok(reply) = decode_reply::<ProduceRequest>(&body) {
                     acked.send((reply.base_offset.0, value(correlation - 1_000))).unwrap();

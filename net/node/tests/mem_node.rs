@@ -4,7 +4,7 @@
 mod common;
 
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{Chance, DiskFaults, Faults, MemCluster, MemWorld};
 use flumen_model::{Code, Offset};
 use flumen_node::{Handle, NodeConfig, mains};
@@ -22,13 +22,13 @@ fn records_come_back_as_they_went_in_on_one_core_and_on_two() {
             cores,
             config(shards),
             |machine| machine,
-            |host| async move {
-                let control = Asker::connect(&host, 0).await;
+            |backend| async move {
+                let control = Asker::connect(&backend, 0).await;
                 let groups = control.create("orders", 4).await;
                 assert_eq!(groups.len(), 4);
                 let topics = control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
                 for (number, partition) in topics[0].partitions.iter().enumerate() {
-                    let owner = Asker::connect(&host, partition.shard.0).await;
+                    let owner = Asker::connect(&backend, partition.shard.0).await;
                     let first = format!("first of {number}");
                     assert_eq!(owner.produce(partition.group, &[&first, "second"]).await, Ok(Offset(0)));
                     assert_eq!(owner.produce(partition.group, &["third"]).await, Ok(Offset(2)));
@@ -49,10 +49,10 @@ fn a_request_for_another_shard_names_the_owner() {
         1,
         config(2),
         |machine| machine,
-        |host| async move {
-            let control = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let control = Asker::connect(&backend, 0).await;
             let groups = control.create("orders", 2).await;
-            let other = Asker::connect(&host, 1).await;
+            let other = Asker::connect(&backend, 1).await;
             let results = [other.produce(groups[0], &["a"]).await, other.produce(groups[1], &["a"]).await];
             let refused: Vec<_> = results.into_iter().filter_map(Result::err).collect();
             assert_eq!(refused.len(), 1);
@@ -72,8 +72,8 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
         let acked: Arc<Mutex<Vec<(u64, String)>>> = Arc::default();
         for round in 0..3_u64 {
             let log = acked.clone();
-            let client = move |host: MemHost| async move {
-                let asker = Asker::connect(&host, 0).await;
+            let client = move |backend: MemHost| async move {
+                let asker = Asker::connect(&backend, 0).await;
                 let group = match asker.groups("orders").await.first() {
                     Some(group) => *group,
                     None => asker.create("orders", 1).await[0],
@@ -99,8 +99,8 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
             world.crash(seed * 17 + round);
         }
         let log = acked.clone();
-        run_one(&world, seed, move |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        run_one(&world, seed, move |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             if let Some(group) = asker.groups("orders").await.first() {
                 let read = asker.read_all(*group, 0).await.unwrap();
                 check_prefix(&log.lock().unwrap(), &read);
@@ -129,13 +129,13 @@ fn push_brings_every_record_in_order_within_its_credit() {
         1,
         config(1),
         |machine| machine,
-        |host| async move {
-            let producer = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let producer = Asker::connect(&backend, 0).await;
             let group = producer.create("orders", 1).await[0];
             for number in 0..50 {
                 producer.produce(group, &[&format!("early {number}")]).await.unwrap();
             }
-            let subscriber = Asker::connect(&host, 0).await;
+            let subscriber = Asker::connect(&backend, 0).await;
             let request = SubscribeRequest { group, handle: 9, offset: Offset(10), credit_bytes: 500 };
             let reply = subscriber.ask(&request).await.unwrap();
             assert_eq!((reply.offset, reply.high_watermark), (Offset(10), Offset(50)));
@@ -170,8 +170,8 @@ fn push_brings_every_record_in_order_within_its_credit() {
 #[test]
 fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
     let world = MemWorld::new();
-    run_one(&world, 5, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 5, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let old = asker.create("orders", 2).await;
         asker.produce(old[0], &["old"]).await.unwrap();
         asker.ask(&DeleteTopicRequest { name: "orders".into() }).await.unwrap();
@@ -179,10 +179,10 @@ fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
         let new = asker.create("orders", 2).await;
         assert!(new.iter().all(|group| !old.contains(group)), "group ids are never used again");
         assert_eq!(asker.read_all(new[0], 0).await.unwrap(), []);
-        host.sleep(Duration::from_millis(200)).await;
+        backend.sleep(Duration::from_millis(200)).await;
     });
-    run_one(&world, 6, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 6, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups = asker.groups("orders").await;
         assert_eq!(groups.len(), 2);
         assert_eq!(asker.read_all(groups[0], 0).await.unwrap(), []);
@@ -199,8 +199,8 @@ fn positions_are_committed_through_any_core_and_kept() {
             2,
             config(2),
             |machine| machine,
-            move |host| async move {
-                let control = Asker::connect(&host, 0).await;
+            move |backend| async move {
+                let control = Asker::connect(&backend, 0).await;
                 let group = match control.groups("orders").await.first() {
                     Some(group) => *group,
                     None => control.create("orders", 1).await[0],
@@ -208,7 +208,7 @@ fn positions_are_committed_through_any_core_and_kept() {
                 let fetch = FetchPositionsRequest { subscription: "s".into() };
                 let before = control.ask(&fetch).await.map(|reply| reply.positions[0].offset.0);
                 assert_eq!(before.unwrap_or(0), round - 1);
-                let other = Asker::connect(&host, 1).await;
+                let other = Asker::connect(&backend, 1).await;
                 let position =
                     Position { group, offset: Offset(round), leader_epoch: 0, metadata: String::new() };
                 let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
@@ -226,28 +226,28 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
     for (path, value_bytes) in [("/journal/", 3_000), ("/journal/", 30_000), (".log", 30_000)] {
         let cluster = MemCluster::new();
         let shared = cluster.clone();
-        let script = move |host: MemHost| async move {
+        let script = move |backend: MemHost| async move {
             let machine = shared.machine("node", [10, 0, 0, 1].into());
             let start = async || {
                 let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
                 let config = NodeConfig { native: machine.address(9644), ..config(1) };
                 let process = machine.start(|machine| mains(machine, 1, config, seen.clone(), handle));
                 assert!(shared.until(Duration::from_secs(30), || seen.ready.get().is_some()).await);
-                (process, Asker::connect_to(&host, machine.address(9644), 0).await)
+                (process, Asker::connect_to(&backend, machine.address(9644), 0).await)
             };
             let value = "x".repeat(value_bytes);
             let (process, client) = start().await;
             let group = client.create("orders", 1).await[0];
             for _ in 0..3 {
                 client.produce(group, &[&value]).await.unwrap();
-                host.sleep(Duration::from_millis(100)).await;
+                backend.sleep(Duration::from_millis(100)).await;
             }
             let write_error = Chance::per_million(1_000_000).at_most(1).on(&[path]);
             let disk = DiskFaults { page_cache: true, write_error, ..DiskFaults::default() };
             machine.world().set_faults(Faults { disk, ..Faults::default() });
             let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value]) };
             client.send(raw::request(0, &produce)).await;
-            host.sleep(Duration::from_secs(1)).await;
+            backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(machine.world().fired()["write_error"], 1);
             process.kill();
             process.ended().await;

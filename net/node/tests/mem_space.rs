@@ -4,7 +4,7 @@
 mod common;
 
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, GroupId, Offset};
@@ -20,10 +20,10 @@ fn a_full_disk_refuses_records_while_reads_deletes_and_positions_go_on() {
     fill(&world, 20);
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
     world.set_space_limit(Some(used + 1024 * 1024));
-    run_one(&world, 2, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 2, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.groups("orders").await[0];
-        host.sleep(Duration::from_secs(2)).await;
+        backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(asker.produce(group, &["more"]).await.unwrap_err().code, Code::DiskFull);
         assert_eq!(asker.read_all(group, 0).await.unwrap().len(), 20);
         let position = Position { group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
@@ -35,8 +35,8 @@ fn a_full_disk_refuses_records_while_reads_deletes_and_positions_go_on() {
         assert_eq!((state.state, state.log_start), (GroupState::Full, Offset(3)));
     });
     world.set_space_limit(None);
-    run_one(&world, 3, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 3, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.groups("orders").await[0];
         assert_eq!(asker.produce(group, &["more"]).await, Ok(Offset(20)));
         assert_eq!(asker.read_all(group, 3).await.unwrap().len(), 18);
@@ -96,9 +96,9 @@ fn life<F: Future<Output = ()> + 'static>(
     seed: u64,
     client: impl FnOnce(MemHost, Rc<Asker<MemHost>>) -> F + Send + 'static,
 ) {
-    let client = |host: MemHost| async move {
-        let asker = Asker::connect(&host, 0).await;
-        client(host, asker).await;
+    let client = |backend: MemHost| async move {
+        let asker = Asker::connect(&backend, 0).await;
+        client(backend, asker).await;
     };
     run_node(world, seed, 1, only_a_reserve(), |machine| machine, client);
 }
@@ -106,20 +106,20 @@ fn life<F: Future<Output = ()> + 'static>(
 #[test]
 fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_it_is_whole_again() {
     let world = MemWorld::new();
-    life(&world, 1, |host, asker| async move {
+    life(&world, 1, |backend, asker| async move {
         asker.create("orders", 1).await;
-        host.sleep(Duration::from_secs(2)).await;
+        backend.sleep(Duration::from_secs(2)).await;
     });
     assert_eq!(reserve(&world), Some(Limits::simulation().disk_reserve_bytes));
     assert_eq!(spread(&world), 0);
 
     world.set_space_limit(Some(world.files().iter().map(|(_, bytes)| bytes).sum()));
-    life(&world, 2, |host, asker| async move {
+    life(&world, 2, |backend, asker| async move {
         let group = asker.groups("orders").await[0];
         let acked = until_refused(&asker, group, &value()).await;
         assert!(acked > 0, "the journal has room");
         // Before retention looks: these records are old, and would go and make room.
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         let error = asker.produce(group, &[&value()]).await.unwrap_err();
         assert_eq!(error.code, Code::DiskFull, "there is room, but it is the reserve's");
         assert_eq!(asker.read_all(group, 0).await.unwrap().len() as u64, acked);
@@ -128,9 +128,9 @@ fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_i
     assert!(spread(&world) > 0, "the batches lie in a segment");
 
     world.set_space_limit(None);
-    life(&world, 3, |host, asker| async move {
+    life(&world, 3, |backend, asker| async move {
         let group = asker.groups("orders").await[0];
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         asker.produce(group, &[&value()]).await.unwrap();
     });
     assert_eq!(reserve(&world), Some(Limits::simulation().disk_reserve_bytes));
@@ -142,10 +142,10 @@ fn a_node_that_finds_its_reserve_whole_takes_records_though_a_second_one_would_n
     fill(&world, 3);
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
     world.set_space_limit(Some(used + Limits::simulation().disk_refuse_bytes + 64 * 1024));
-    run_one(&world, 2, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 2, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.groups("orders").await[0];
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         assert_eq!(asker.produce(group, &["more"]).await, Ok(Offset(3)));
     });
 }

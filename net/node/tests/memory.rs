@@ -77,10 +77,10 @@ fn a_record_costs_no_allocation_on_produce_and_push_and_a_batch_a_small_number()
         1,
         config(1),
         |machine| machine,
-        move |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        move |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.create("orders", 1).await[0];
-            let pushed = Asker::connect(&host, 0).await;
+            let pushed = Asker::connect(&backend, 0).await;
             let subscribe = SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 };
             pushed.ask(&subscribe).await.unwrap();
             for records in [1, 64] {
@@ -113,8 +113,8 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
         1,
         config(1),
         |machine| machine,
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let groups = asker.create("orders", 4).await;
             let cache = config(1).limits.cache_bytes as u64;
             let batch = batch_of(400);

@@ -8,7 +8,7 @@ mod common;
 
 use common::chance::Chance;
 use common::{Asker, MemHost, config, run_node, values_of};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::{Code, GroupId, Offset};
 use flumen_wire::{
@@ -40,16 +40,16 @@ type Shared = Arc<Mutex<Book>>;
 /// Who has which offset in this life of the node, and until when at least.
 type Held = Rc<RefCell<BTreeMap<u64, (u64, flumen_io::Mono)>>>;
 
-async fn find(host: &MemHost, name: &str) -> Option<(GroupId, u16)> {
-    let native = Asker::connect(host, 0).await;
+async fn find(backend: &MemHost, name: &str) -> Option<(GroupId, u16)> {
+    let native = Asker::connect(backend, 0).await;
     let told = native.ask(&MetadataRequest { topics: vec![name.to_owned()] }).await.unwrap();
     let partition = &told.topics.first()?.partitions[0];
     Some((partition.group, partition.shard.0))
 }
 
 /// The queue; made in whichever life comes so far.
-async fn queue(host: &MemHost) -> (GroupId, u16) {
-    if let Some(found) = find(host, "jobs").await {
+async fn queue(backend: &MemHost) -> (GroupId, u16) {
+    if let Some(found) = find(backend, "jobs").await {
         return found;
     }
     let settings = [
@@ -60,12 +60,12 @@ async fn queue(host: &MemHost) -> (GroupId, u16) {
     ];
     let settings = settings.map(|(key, value)| (key.to_owned(), value)).to_vec();
     let create = CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings };
-    Asker::connect(host, 0).await.ask(&create).await.unwrap();
-    find(host, "jobs").await.unwrap()
+    Asker::connect(backend, 0).await.ask(&create).await.unwrap();
+    find(backend, "jobs").await.unwrap()
 }
 
 struct Worker {
-    host: MemHost,
+    backend: MemHost,
     queue: (GroupId, u16),
     number: u64,
     asker: Rc<Asker>,
@@ -78,7 +78,7 @@ impl Worker {
     async fn take(&self, records_max: u32, wait_ms: u32) -> TakeReply {
         let groups = vec![self.queue.0];
         let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 4096, wait_ms };
-        let asked = self.host.now();
+        let asked = self.backend.now();
         let taken = self.asker.ask(&take).await.unwrap();
         for lent in &taken.lent {
             for offset in lent.first.0..lent.end.0 {
@@ -87,7 +87,7 @@ impl Worker {
                     "{offset} was accepted, and comes again"
                 );
                 let before = self.held.borrow_mut().insert(offset, (self.number, asked.plus(LOCK)));
-                let is_free = before.is_none_or(|(_, until)| until <= self.host.now());
+                let is_free = before.is_none_or(|(_, until)| until <= self.backend.now());
                 assert!(is_free, "{offset} is lent to {} and to {before:?}", self.number);
             }
         }
@@ -138,23 +138,23 @@ impl Worker {
                 8 => {
                     // It is gone without a word, and another one comes.
                     self.end();
-                    self.asker = Asker::connect_newest(&self.host, self.queue.1).await;
+                    self.asker = Asker::connect_newest(&self.backend, self.queue.1).await;
                     self.number += WORKERS;
                 }
-                _ => self.host.sleep(LOCK / 2).await,
+                _ => self.backend.sleep(LOCK / 2).await,
             }
         }
     }
 }
 
 async fn produce(
-    host: MemHost,
+    backend: MemHost,
     (group, shard): (GroupId, u16),
     book: Shared,
     mut chance: Chance,
     steps: u64,
 ) {
-    let asker = Asker::connect(&host, shard).await;
+    let asker = Asker::connect(&backend, shard).await;
     for _ in 0..steps {
         let ids: Vec<u64> = {
             let book = &mut *book.lock().unwrap();
@@ -166,26 +166,26 @@ async fn produce(
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         asker.produce(group, &values).await.unwrap();
         book.lock().unwrap().acked.extend(ids);
-        host.sleep(Duration::from_millis(chance.below(20))).await;
+        backend.sleep(Duration::from_millis(chance.below(20))).await;
     }
 }
 
-async fn live(host: MemHost, book: Shared, seed: u64, steps: u64) {
-    let queue = queue(&host).await;
+async fn live(backend: MemHost, book: Shared, seed: u64, steps: u64) {
+    let queue = queue(&backend).await;
     let held = Held::default();
-    let producing = host.spawn(produce(host.clone(), queue, book.clone(), Chance::of(seed, 1), steps));
+    let producing = backend.spawn(produce(backend.clone(), queue, book.clone(), Chance::of(seed, 1), steps));
     let mut working = Vec::new();
     for number in 0..WORKERS {
         let mut worker = Worker {
-            host: host.clone(),
+            backend: backend.clone(),
             queue,
             number,
-            asker: Asker::connect_newest(&host, queue.1).await,
+            asker: Asker::connect_newest(&backend, queue.1).await,
             book: book.clone(),
             held: held.clone(),
             chance: Chance::of(seed, 100 + number),
         };
-        working.push(host.spawn(async move {
+        working.push(backend.spawn(async move {
             for _ in 0..steps {
                 worker.step().await;
             }
@@ -199,13 +199,13 @@ async fn live(host: MemHost, book: Shared, seed: u64, steps: u64) {
 }
 
 /// Does all that is left, and looks whether that was everything.
-async fn finish(host: MemHost, book: Shared) {
-    let queue = queue(&host).await;
-    let asker = Asker::connect_newest(&host, queue.1).await;
+async fn finish(backend: MemHost, book: Shared) {
+    let queue = queue(&backend).await;
+    let asker = Asker::connect_newest(&backend, queue.1).await;
     let number = u64::MAX;
     let (held, chance) = (Held::default(), Chance::of(0, 0));
-    let worker = Worker { host: host.clone(), queue, number, asker, book: book.clone(), held, chance };
-    let until = host.now().plus(Duration::from_secs(60));
+    let worker = Worker { backend: backend.clone(), queue, number, asker, book: book.clone(), held, chance };
+    let until = backend.now().plus(Duration::from_secs(60));
     loop {
         let taken = worker.take(100, 100).await;
         let ids = values_of(&taken.batches);
@@ -219,15 +219,15 @@ async fn finish(host: MemHost, book: Shared) {
         if queue.first == queue.end {
             break;
         }
-        assert!(host.now() < until, "it is never empty: {queue:?}");
+        assert!(backend.now() < until, "it is never empty: {queue:?}");
     }
     // After a start it is looked after with the next round of retention.
-    host.sleep(Duration::from_secs(8)).await;
-    let native = Asker::connect(&host, queue.1).await;
+    backend.sleep(Duration::from_secs(8)).await;
+    let native = Asker::connect(&backend, queue.1).await;
     assert_eq!(native.read_all(queue.0, 0).await.unwrap(), [], "what is done is gone");
     let mut known = book.lock().unwrap().spoken.clone();
-    if let Some((letters, shard)) = find(&host, "dlq.jobs").await {
-        let letters = Asker::connect(&host, shard).await.read_all(letters, 0).await.unwrap();
+    if let Some((letters, shard)) = find(&backend, "dlq.jobs").await {
+        let letters = Asker::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
         known.extend(letters.into_iter().map(|(_, id)| id.parse::<u64>().unwrap()));
     }
     let book = book.lock().unwrap();
@@ -260,10 +260,10 @@ fn no_record_is_passed_by_or_done_twice_over_kills_and_power_losses() {
         for round in 0..=ROUNDS {
             let (is_last, shared, run) = (round == ROUNDS, book.clone(), chance.next());
             let polls = chance.skewed(200, 40_000);
-            let client = move |host: MemHost| async move {
+            let client = move |backend: MemHost| async move {
                 match is_last {
-                    true => finish(host, shared).await,
-                    false => live(host, shared, run, 40).await,
+                    true => finish(backend, shared).await,
+                    false => live(backend, shared, run, 40).await,
                 }
             };
             let limit = |machine: MemMachine| match is_last {

@@ -5,8 +5,8 @@ mod common;
 
 use common::kafka::{KafkaClient, listening, name, text};
 use common::{Asker, config, run_node};
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
@@ -24,7 +24,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F + Send + 'static) {
+fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemBackend) -> F + Send + 'static) {
     let kafka = listening(([127, 0, 0, 1], 9092).into(), 1);
     let config = NodeConfig { kafka: Some(kafka), ..config(2) };
     let seen = run_node(&MemWorld::new(), 1, 2, config, |machine| machine, client);
@@ -32,14 +32,14 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
 }
 
 /// A queue of one partition on another shard than the groups.
-async fn queue(native: &Rc<Asker<MemHost>>, settings: &[(&str, &str)]) -> GroupId {
+async fn queue(native: &Rc<Asker<MemBackend>>, settings: &[(&str, &str)]) -> GroupId {
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
     native.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
     native.groups("jobs").await[0]
 }
 
-async fn commit(native: &Rc<Asker<MemHost>>, subscription: &str, group: GroupId, offset: u64) {
+async fn commit(native: &Rc<Asker<MemBackend>>, subscription: &str, group: GroupId, offset: u64) {
     let position = Position { group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
     let commit = CommitPositionsRequest { subscription: subscription.to_owned(), positions: vec![position] };
     native.ask(&commit).await.unwrap();
@@ -56,8 +56,8 @@ async fn committed(client: &KafkaClient, group: &str) -> i64 {
 
 #[test]
 fn no_topic_becomes_a_queue_whose_dead_letters_could_have_no_name() {
-    on_a_node(|host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(|backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let (name, queue) = ("x".repeat(248), vec![("queue".to_owned(), "true".to_owned())]);
         let create = |settings| CreateTopicRequest { name: name.clone(), partitions: 1, settings };
         assert_eq!(native.ask(&create(queue.clone())).await.unwrap_err().code, Code::InvalidName);
@@ -69,18 +69,18 @@ fn no_topic_becomes_a_queue_whose_dead_letters_could_have_no_name() {
 
 #[test]
 fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_with_what_is_left() {
-    on_a_node(|host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(|backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let group = queue(&native, &[]).await;
         for value in 0..10 {
             native.produce(group, &[&value.to_string()]).await.unwrap();
         }
-        let client = KafkaClient::connect(&host).await;
+        let client = KafkaClient::connect(&backend).await;
         assert_eq!((committed(&client, "jobs").await, committed(&client, "others").await), (0, -1));
         // Others only look on.
         commit(&native, "others", group, 8).await;
         commit(&native, "jobs", group, 4).await;
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         let left = native.read_all(group, 0).await.unwrap();
         assert_eq!(left.first(), Some(&(4, "4".to_owned())));
         assert_eq!(left.len(), 6);
@@ -90,14 +90,14 @@ fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_
 
 #[test]
 fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
-    on_a_node(|host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(|backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let group = queue(&native, &[]).await;
         for _ in 0..5 {
             native.produce(group, &["job"]).await.unwrap();
         }
         commit(&native, "jobs", group, 2).await;
-        let client = KafkaClient::connect(&host).await;
+        let client = KafkaClient::connect(&backend).await;
         for (offset, is_taken) in [(5, false), (1, true)] {
             let part = OffsetCommitRequestPartition::default().with_committed_offset(offset);
             let topic =
@@ -113,15 +113,15 @@ fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
 
 #[test]
 fn a_full_queue_refuses_more_and_drops_nothing_until_something_is_taken() {
-    on_a_node(|host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(|backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let group = queue(&native, &[("retention.bytes", "1")]).await;
         native.produce(group, &["first"]).await.unwrap();
         assert_eq!(native.produce(group, &["second"]).await.unwrap_err().code, Code::DiskFull);
-        host.sleep(Duration::from_secs(20)).await;
+        backend.sleep(Duration::from_secs(20)).await;
         assert_eq!(native.read_all(group, 0).await.unwrap(), [(0, "first".to_owned())]);
         commit(&native, "jobs", group, 1).await;
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         native.produce(group, &["second"]).await.unwrap();
         assert_eq!(native.read_all(group, 0).await.unwrap(), [(1, "second".to_owned())]);
     });
@@ -151,10 +151,10 @@ async fn join(client: &KafkaClient, group: &str) -> (GroupName, JoinGroupRespons
 
 #[test]
 fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() {
-    on_a_node(|host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(|backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         queue(&native, &[]).await;
-        let client = KafkaClient::connect(&host).await;
+        let client = KafkaClient::connect(&backend).await;
         let (group, member) = join(&client, "jobs").await;
         let commit = async || {
             let part = OffsetCommitRequestPartition::default().with_committed_offset(5);
@@ -175,7 +175,7 @@ fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() 
             native.produce(fresh, &["job"]).await.unwrap();
         }
         assert_eq!(commit().await, 25, "UNKNOWN_MEMBER_ID: it joins again, and asks where to begin");
-        host.sleep(Duration::from_secs(3)).await;
+        backend.sleep(Duration::from_secs(3)).await;
         assert_eq!(native.read_all(fresh, 0).await.unwrap().len(), 8);
     });
 }

@@ -50,8 +50,8 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
 }
 
 /// What a version must know that opens the directory of the running node, beside what every new one has.
-async fn formats_taken_on(host: &MemHost) -> u64 {
-    let (superblock, _) = Superblock::read(host, &config(1).data).await.unwrap().unwrap();
+async fn formats_taken_on(backend: &MemHost) -> u64 {
+    let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
     superblock.features & !(flumen_log::superblock::Feature::WriteOnce as u64)
 }
 
@@ -59,12 +59,12 @@ async fn formats_taken_on(host: &MemHost) -> u64 {
 struct Admin(KafkaClient);
 
 impl Admin {
-    async fn connect(host: &MemHost) -> Admin {
-        Admin::connect_to(host, PORT).await
+    async fn connect(backend: &MemHost) -> Admin {
+        Admin::connect_to(backend, PORT).await
     }
 
-    async fn connect_to(host: &MemHost, port: u16) -> Admin {
-        Admin(KafkaClient::connect_to(host, ([127, 0, 0, 1], port).into()).await.unwrap())
+    async fn connect_to(backend: &MemHost, port: u16) -> Admin {
+        Admin(KafkaClient::connect_to(backend, ([127, 0, 0, 1], port).into()).await.unwrap())
     }
 
     /// Creates a topic; returns Kafka's code and sentence.
@@ -152,8 +152,8 @@ fn topic(topic: &str, pairs: &[(&str, &str)]) -> CreatableTopic {
 
 #[test]
 fn compaction_is_refused_as_a_setting_on_every_way_and_no_topic_comes_without_it() {
-    on_a_node(|host| async move {
-        let (admin, native) = (Admin::connect(&host).await, Asker::connect(&host, 0).await);
+    on_a_node(|backend| async move {
+        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         let compact = ("cleanup.policy", "compact");
         let refused = admin.create(topic("connect-configs", &[compact])).await;
         assert_eq!((refused.0, refused.1.contains("compaction is not available")), (INVALID_CONFIG, true));
@@ -180,8 +180,8 @@ fn compaction_is_refused_as_a_setting_on_every_way_and_no_topic_comes_without_it
 
 #[test]
 fn whoever_creates_a_topic_that_is_there_is_told_so_before_anything_else() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         assert_eq!(admin.create(topic("there", &[])).await.0, 0);
         for again in [
             topic("there", &[]),
@@ -193,7 +193,7 @@ fn whoever_creates_a_topic_that_is_there_is_told_so_before_anything_else() {
         ] {
             assert_eq!(admin.create(again.clone()).await.0, 36, "{again:?}");
         }
-        let native = Asker::connect(&host, 0).await;
+        let native = Asker::connect(&backend, 0).await;
         let settings = vec![("no.such.setting".into(), "1".into())];
         let again = CreateTopicRequest { name: "there".into(), partitions: 0, settings };
         assert_eq!(native.ask(&again).await.unwrap_err().code, Code::TopicExists);
@@ -207,8 +207,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
     let key = "max.message.bytes";
     let large = "x".repeat(3000);
     let in_small = large.clone();
-    life(&world, node(&[(key, "2048"), ("retention.ms", "60000")], false), move |host| async move {
-        let (admin, native) = (Admin::connect(&host).await, Asker::connect(&host, 0).await);
+    life(&world, node(&[(key, "2048"), ("retention.ms", "60000")], false), move |backend| async move {
+        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         admin.create(topic("follows", &[])).await;
         admin.create(topic("own", &[(key, "4096")])).await;
         assert_eq!(admin.setting("follows", key).await, ("2048".into(), 4));
@@ -218,8 +218,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         let refused = native.produce(group, &[&in_small]).await.unwrap_err();
         assert_eq!(refused.code, Code::BatchTooLarge, "the default is more than shown");
     });
-    life(&world, node(&[(key, "8192")], false), move |host| async move {
-        let (admin, native) = (Admin::connect(&host).await, Asker::connect(&host, 0).await);
+    life(&world, node(&[(key, "8192")], false), move |backend| async move {
+        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         assert_eq!(admin.setting("follows", key).await, ("8192".into(), 4));
         assert_eq!(admin.setting("follows", "retention.ms").await, ("604800000".into(), 5));
         assert_eq!(admin.setting("own", key).await, ("4096".into(), 1), "its own value stays");
@@ -237,8 +237,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
 
 #[test]
 fn kafkas_own_topics_never_come_into_being() {
-    on_a_node(|host| async move {
-        let (admin, native) = (Admin::connect(&host).await, Asker::connect(&host, 0).await);
+    on_a_node(|backend| async move {
+        let (admin, native) = (Admin::connect(&backend).await, Asker::connect(&backend, 0).await);
         for reserved in ["__consumer_offsets", "__transaction_state"] {
             assert_eq!(admin.want(reserved).await, 3);
             let (code, sentence) = admin.create(topic(reserved, &[])).await;
@@ -253,8 +253,8 @@ fn kafkas_own_topics_never_come_into_being() {
 
 #[test]
 fn a_broker_says_what_tools_read_of_it_and_that_it_is_read_only() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         let (code, configs) = admin.describe(BROKER, "1").await;
         assert_eq!(code, 0);
         for (key, value, kind, source) in [
@@ -282,8 +282,8 @@ fn a_broker_says_what_tools_read_of_it_and_that_it_is_read_only() {
 
 #[test]
 fn brokers_of_one_node_show_each_partition_and_their_disk_once() {
-    life(&MemWorld::new(), node(&[], true), |host| async move {
-        let brokers = [Admin::connect_to(&host, PORT).await, Admin::connect_to(&host, PORT + 1).await];
+    life(&MemWorld::new(), node(&[], true), |backend| async move {
+        let brokers = [Admin::connect_to(&backend, PORT).await, Admin::connect_to(&backend, PORT + 1).await];
         brokers[0].want("spread").await;
         let (mut seen, mut disks) = (Vec::new(), 0);
         for broker in &brokers {
@@ -303,8 +303,8 @@ fn brokers_of_one_node_show_each_partition_and_their_disk_once() {
 
 #[test]
 fn a_topic_that_is_gone_is_answered_with_the_id_that_it_was_asked_for_by() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         let gone = uuid::Uuid::from_u128(0x77);
         // Java's admin client sends an empty name with the id, others none.
         for name in [Some(name("")), None] {
@@ -320,24 +320,24 @@ fn a_topic_that_is_gone_is_answered_with_the_id_that_it_was_asked_for_by() {
 
 #[test]
 fn a_change_that_older_versions_refuse_when_they_read_it_shuts_them_out() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         admin.create(topic("grows", &[])).await;
         let key = "max.message.bytes";
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194304"))]).await.0, 0);
-        assert_eq!(formats_taken_on(&host).await, 0, "they know this one");
+        assert_eq!(formats_taken_on(&backend).await, 0, "they know this one");
         assert_eq!(admin.change("grows", &[(key, SET, Some("4194305"))]).await.0, 0);
-        assert_eq!(formats_taken_on(&host).await, Feature::LargeBatches as u64);
+        assert_eq!(formats_taken_on(&backend).await, Feature::LargeBatches as u64);
     });
 }
 
 #[test]
 fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         admin.create(topic("lists", &[])).await;
         let throttled = "leader.replication.throttled.replicas";
-        assert_eq!(formats_taken_on(&host).await, 0, "an older version still opens the directory");
+        assert_eq!(formats_taken_on(&backend).await, 0, "an older version still opens the directory");
         for (operation, items, after) in [
             (APPEND, "0:1", "0:1"),
             (APPEND, "0:1,1:1", "0:1,1:1"),
@@ -348,7 +348,7 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
             assert_eq!(admin.change("lists", &[(throttled, operation, Some(items))]).await.0, 0);
             assert_eq!(admin.setting("lists", throttled).await, (after.into(), 1), "{operation} {items}");
         }
-        assert_eq!(formats_taken_on(&host).await, Feature::SettingsAsText as u64);
+        assert_eq!(formats_taken_on(&backend).await, Feature::SettingsAsText as u64);
         assert_eq!(admin.change("lists", &[("cleanup.policy", APPEND, Some("delete"))]).await.0, 0);
         for (changes, code) in [
             (&[("retention.ms", APPEND, Some("5"))][..], INVALID_CONFIG),
@@ -377,8 +377,8 @@ fn lists_are_appended_to_and_subtracted_from_and_other_settings_are_not() {
 
 #[test]
 fn whoever_takes_a_broker_for_a_controller_is_told_so() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         for (endpoints, code) in [(1, 0), (2, 114), (3, 115)] {
             let request = DescribeClusterRequest::default().with_endpoint_type(endpoints);
             let answer: DescribeClusterResponse = admin.0.ask(Api::DescribeCluster, &request).await;
@@ -389,8 +389,8 @@ fn whoever_takes_a_broker_for_a_controller_is_told_so() {
 
 #[test]
 fn a_client_with_transactions_is_told_at_once_that_there_are_none() {
-    on_a_node(|host| async move {
-        let admin = Admin::connect(&host).await;
+    on_a_node(|backend| async move {
+        let admin = Admin::connect(&backend).await;
         for (kind, code) in [(0, 0), (1, 53), (2, INVALID_REQUEST)] {
             let request = FindCoordinatorRequest::default().with_key_type(kind);
             let request = request.with_coordinator_keys(vec![text("payments")]);

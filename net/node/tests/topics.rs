@@ -7,7 +7,7 @@ mod common;
 use bytes::Bytes;
 use common::raw::request;
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::node::limits::Limits;
@@ -68,19 +68,19 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
             1,
             config(1),
             |machine| machine.stop_after_polls(polls),
-            |host| async move {
-                let asker = Asker::connect(&host, 0).await;
+            |backend| async move {
+                let asker = Asker::connect(&backend, 0).await;
                 let group =
                     create(&asker, "memory", &[("durability", "quorum-memory"), ("retention.ms", "-1")])
                         .await;
-                let reader = Asker::connect(&host, 0).await;
+                let reader = Asker::connect(&backend, 0).await;
                 log.lock().unwrap().group = Some(group);
                 reader
                     .ask(&SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 })
                     .await
                     .unwrap();
                 let seen = log.clone();
-                drop(host.spawn(async move {
+                drop(backend.spawn(async move {
                     loop {
                         for (_, body) in reader.take_pushes().await {
                             seen.lock().unwrap().read.extend(values_of(&Push::get(&body).unwrap().batches));
@@ -106,10 +106,10 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
         let expected = told.clone();
         let counted = Arc::new(Mutex::new(0));
         let count = counted.clone();
-        run_one(&world, seed, move |host| async move {
+        run_one(&world, seed, move |backend| async move {
             let told = expected.lock().unwrap().clone();
             let Some(group) = told.group else { return };
-            let asker = Asker::connect(&host, 0).await;
+            let asker = Asker::connect(&backend, 0).await;
             let read = asker.read_all(group, 0).await.unwrap();
             for (number, (offset, value)) in read.iter().enumerate() {
                 assert_eq!((*offset, value), (number as u64, &format!("value {number}")), "seed {seed}");
@@ -141,8 +141,8 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
         1,
         config(1),
         |machine| machine,
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
             append(&asker, group, batch_at(&[1], 3_000)).await;
             alter(&asker, "t", "max.message.bytes", "2000").await;
@@ -156,7 +156,7 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
             alter(&asker, "t", "message.timestamp.type", "LogAppendTime").await;
             let stamped = append(&asker, group, batch_at(&[1, 2, 3], 10)).await;
             let now = stamped.append_time.expect("the topic stamps");
-            assert!((now.0 - host.wall_ms()).abs() < 1_000);
+            assert!((now.0 - backend.wall_ms()).abs() < 1_000);
             let fetch =
                 FetchRequest { group, offset: stamped.base_offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
             let reply = asker.ask(&fetch).await.unwrap();
@@ -194,19 +194,19 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
 #[test]
 fn retention_set_later_deletes_whole_segments_and_their_files() {
     let world = MemWorld::new();
-    run_one(&world, 2, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 2, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
         for _ in 0..60 {
             append(&asker, group, batch_at(&[1], 30_000)).await;
         }
-        host.sleep(10 * SECOND).await;
+        backend.sleep(10 * SECOND).await;
         assert_eq!(
             asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].log_start,
             Offset(0)
         );
         alter(&asker, "t", "retention.bytes", "600000").await;
-        host.sleep(10 * SECOND).await;
+        backend.sleep(10 * SECOND).await;
         let state = asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].clone();
         assert!(state.log_start > Offset(25) && state.log_start < Offset(50), "{state:?}");
         assert_eq!(state.high_watermark, Offset(60));
@@ -216,7 +216,7 @@ fn retention_set_later_deletes_whole_segments_and_their_files() {
         assert_eq!(asker.ask(&commit).await.unwrap().log_start, Offset(60));
         let over = TrimRequest { group, before_offset: Offset(61) };
         assert_eq!(asker.ask(&over).await.unwrap_err().code, Code::OffsetOutOfRange);
-        host.sleep(10 * SECOND).await;
+        backend.sleep(10 * SECOND).await;
     });
     let stored: u64 = world
         .files()
@@ -237,8 +237,8 @@ fn of_two_trims_at_once_the_further_holds_whichever_commits_last() {
             1,
             config(1),
             |machine| machine,
-            move |host| async move {
-                let (asker, other) = (Asker::connect(&host, 0).await, Asker::connect(&host, 0).await);
+            move |backend| async move {
+                let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
                 let group = create(&asker, "t", &[]).await;
                 for _ in 0..9 {
                     append(&asker, group, batch_at(&[1], 30_000)).await;
@@ -260,16 +260,16 @@ fn of_two_trims_at_once_the_further_holds_whichever_commits_last() {
 fn a_trim_while_the_disk_is_read_ends_no_subscription_that_is_beyond_it() {
     const BATCHES: u64 = 60;
     let world = MemWorld::new();
-    run_one(&world, 1, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 1, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = create(&asker, "t", &[]).await;
         for _ in 0..BATCHES {
             append(&asker, group, batch_at(&[1], 30_000)).await;
         }
     });
     // Nothing is in memory now.
-    run_one(&world, 2, |host| async move {
-        let (asker, other) = (Asker::connect(&host, 0).await, Asker::connect(&host, 0).await);
+    run_one(&world, 2, |backend| async move {
+        let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
         let group = asker.groups("t").await[0];
         let subscribe = SubscribeRequest { group, offset: Offset(0), credit_bytes: 1 << 20, handle: 1 };
         asker.ask(&subscribe).await.unwrap();
@@ -315,8 +315,8 @@ fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
         assert_eq!(find(OffsetOf::Time(UnixMillis(59_031))).await, (None, None));
         assert_eq!(find(OffsetOf::Time(UnixMillis(i64::MAX))).await, (None, None));
     };
-    run_one(&world, 3, move |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 3, move |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
         let none = asker.ask(&ListOffsetsRequest { group, of: OffsetOf::MaxTimestamp }).await.unwrap();
         assert_eq!((none.offset, none.timestamp), (None, None));
@@ -325,8 +325,8 @@ fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
         }
         look_up(asker, group).await;
     });
-    run_one(&world, 4, move |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 4, move |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.groups("t").await[0];
         look_up(asker, group).await;
     });
@@ -335,8 +335,8 @@ fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
 #[test]
 fn a_time_does_not_find_what_a_trim_has_taken_from_a_batch() {
     let world = MemWorld::new();
-    run_one(&world, 5, move |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 5, move |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
         // A clock that went back: the newest record of the first batch is the one that a trim takes.
         append(&asker, group, batch_at(&[5_000, 100], 100)).await;
@@ -356,16 +356,16 @@ fn a_time_does_not_find_what_a_trim_has_taken_from_a_batch() {
 fn a_trim_while_a_time_is_looked_up_is_no_reason_to_refuse_the_lookup() {
     const BATCHES: u64 = 9;
     let world = MemWorld::new();
-    run_one(&world, 6, |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(&world, 6, |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
         for _ in 0..BATCHES {
             append(&asker, group, batch_at(&[1_000], 30_000)).await;
         }
     });
     // Nothing is in memory now: a lookup takes several reads.
-    run_one(&world, 7, |host| async move {
-        let (asker, other) = (Asker::connect(&host, 0).await, Asker::connect(&host, 0).await);
+    run_one(&world, 7, |backend| async move {
+        let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
         let group = asker.groups("t").await[0];
         for before in 1..BATCHES {
             other.send(request(1, &TrimRequest { group, before_offset: Offset(before) })).await;
@@ -387,11 +387,11 @@ fn a_waiting_fetch_is_answered_by_enough_bytes_or_its_time() {
         1,
         config(1),
         |machine| machine,
-        |host| async move {
-            let (asker, producer) = (Asker::connect(&host, 0).await, Asker::connect(&host, 0).await);
+        |backend| async move {
+            let (asker, producer) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
             let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
             let one = batch(&["v"]).len() as u32;
-            let began = host.now();
+            let began = backend.now();
             let fetch = FetchRequest {
                 group,
                 offset: Offset(0),
@@ -401,17 +401,17 @@ fn a_waiting_fetch_is_answered_by_enough_bytes_or_its_time() {
             };
             asker.send(request(1, &fetch)).await;
             for _ in 0..3 {
-                host.sleep(SECOND).await;
+                backend.sleep(SECOND).await;
                 producer.produce(group, &["v"]).await.unwrap();
             }
             let (_, body) = asker.reply().await.unwrap();
             assert_eq!(values_of(&decode_reply::<FetchRequest>(&body).unwrap().batches).len(), 3);
-            let took = host.now().since(began);
+            let took = backend.now().since(began);
             assert!(took >= 3 * SECOND && took < 4 * SECOND, "{took:?}");
-            let began = host.now();
+            let began = backend.now();
             let late = asker.ask(&FetchRequest { bytes_min: 9_000, ..fetch }).await.unwrap();
             assert_eq!(values_of(&late.batches).len(), 3, "the end of the time brings what there is");
-            assert!(host.now().since(began) >= 5 * SECOND);
+            assert!(backend.now().since(began) >= 5 * SECOND);
         },
     );
 }
@@ -428,8 +428,8 @@ fn thousands_of_empty_partitions_cost_no_file_and_one_more_than_the_limit_is_ref
         1,
         roomy.clone(),
         |machine| machine,
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             assert_eq!(asker.create("many", MAX as u32 - 1).await.len(), MAX - 1);
             asker.create("one", 1).await;
             let more = CreateTopicRequest { name: "more".into(), partitions: 1, settings: vec![] };
@@ -437,7 +437,7 @@ fn thousands_of_empty_partitions_cost_no_file_and_one_more_than_the_limit_is_ref
             assert_eq!(refused.code, Code::LimitReached);
             assert!(refused.message.contains("2000"), "the limit is named: {refused}");
             asker.ask(&DeleteTopicRequest { name: "one".into() }).await.unwrap();
-            host.sleep(SECOND).await;
+            backend.sleep(SECOND).await;
             asker.ask(&more).await.unwrap();
         },
     );
@@ -447,12 +447,12 @@ fn thousands_of_empty_partitions_cost_no_file_and_one_more_than_the_limit_is_ref
         1,
         roomy,
         |machine| machine,
-        |host| async move {
-            let asker = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let asker = Asker::connect(&backend, 0).await;
             let groups = asker.groups("many").await;
             assert_eq!(groups.len(), MAX - 1);
             assert_eq!(asker.produce(groups[MAX / 2], &["first"]).await, Ok(Offset(0)));
-            host.sleep(20 * SECOND).await;
+            backend.sleep(20 * SECOND).await;
             let described = asker.ask(&DescribeRequest { groups: groups.clone() }).await.unwrap().groups;
             assert!(described.iter().all(|one| one.error.is_none()));
         },
@@ -472,16 +472,16 @@ fn a_second_node_on_a_directory_is_refused_and_the_first_goes_on() {
     let elsewhere = NodeConfig { native: "127.0.0.1:9700".parse().unwrap(), ..config(1) };
     let late = mains(&mut machine, 1, elsewhere, second.clone(), other).remove(0);
     let (eyes, refused) = (first.clone(), second.clone());
-    all.push(Box::new(move |host: MemHost| {
+    all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
             while eyes.ready.get().is_none() {
-                host.sleep(Duration::from_millis(1)).await;
+                backend.sleep(Duration::from_millis(1)).await;
             }
-            late(host.clone()).await;
+            late(backend.clone()).await;
             let error = refused.failed.get().expect("the second node is refused");
             assert_eq!(error.code, Code::Busy);
             assert!(error.message.contains("another node runs on /data"), "{error}");
-            let asker = Asker::connect(&host, 0).await;
+            let asker = Asker::connect(&backend, 0).await;
             let group = asker.create("t", 1).await[0];
             assert_eq!(asker.produce(group, &["still alone"]).await, Ok(Offset(0)));
             handle.stop();

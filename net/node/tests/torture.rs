@@ -12,7 +12,7 @@ use bytes::Bytes;
 use common::chance::Chance;
 use common::raw::request;
 use common::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::Limits;
@@ -148,7 +148,7 @@ struct Style {
 }
 
 struct Client {
-    host: MemHost,
+    backend: MemHost,
     control: Rc<Asker>,
     askers: Vec<Rc<Asker>>,
     model: Shared,
@@ -157,14 +157,14 @@ struct Client {
 }
 
 impl Client {
-    async fn connect(host: MemHost, model: Shared, seed: u64, style: Style) -> Client {
+    async fn connect(backend: MemHost, model: Shared, seed: u64, style: Style) -> Client {
         let mut askers = Vec::new();
         for shard in 0..style.shards {
-            askers.push(Asker::connect(&host, shard).await);
+            askers.push(Asker::connect(&backend, shard).await);
         }
-        let control = Asker::connect(&host, 0).await;
+        let control = Asker::connect(&backend, 0).await;
         let chance = Chance::of(seed, 77);
-        Client { host, control, askers, model, chance, large: style.large }
+        Client { backend, control, askers, model, chance, large: style.large }
     }
 
     fn asker(&self, group: u64) -> Rc<Asker> {
@@ -353,7 +353,7 @@ impl Client {
             }
             17..=19 => {
                 let wait = self.chance.below(3_000);
-                self.host.sleep(Duration::from_millis(wait)).await;
+                self.backend.sleep(Duration::from_millis(wait)).await;
             }
             _ => self.produce().await,
         }
@@ -605,8 +605,8 @@ fn torture(seed: u64, style: Style) -> Shared {
         let polls = if last { u64::MAX } else { chance.skewed(10, style.polls_max) };
         let shared = model.clone();
         let run = chance.next();
-        let client = move |host: MemHost| async move {
-            let mut client = Client::connect(host, shared, run, style).await;
+        let client = move |backend: MemHost| async move {
+            let mut client = Client::connect(backend, shared, run, style).await;
             client.verify().await;
             for _ in 0..style.steps {
                 client.step().await;

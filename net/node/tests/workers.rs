@@ -8,7 +8,7 @@ mod dead_letters;
 mod log_start;
 
 use common::{Asker, MemHost, config, run_node, values_of};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result, UnixMillis};
@@ -30,13 +30,13 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
 }
 
 /// A queue with so many records, each a batch of its own, and a connection to its shard.
-async fn queue(host: &MemHost, settings: &[(&str, &str)], records: u64) -> (GroupId, u16) {
-    let first = Asker::connect(host, 0).await;
+async fn queue(backend: &MemHost, settings: &[(&str, &str)], records: u64) -> (GroupId, u16) {
+    let first = Asker::connect(backend, 0).await;
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
     first.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
     let (group, shard) = place(&first, "jobs").await;
-    let owner = Asker::connect(host, shard).await;
+    let owner = Asker::connect(backend, shard).await;
     for number in 0..records {
         owner.produce(group, &[&number.to_string()]).await.unwrap();
     }
@@ -58,8 +58,8 @@ struct Worker {
 }
 
 impl Worker {
-    async fn new(host: &MemHost, (group, shard): (GroupId, u16), number: u64) -> Worker {
-        Worker { asker: Asker::connect_newest(host, shard).await, group, number }
+    async fn new(backend: &MemHost, (group, shard): (GroupId, u16), number: u64) -> Worker {
+        Worker { asker: Asker::connect_newest(backend, shard).await, group, number }
     }
 
     async fn take(&self, records_max: u32, wait_ms: u32) -> TakeReply {
@@ -84,13 +84,13 @@ impl Worker {
     }
 }
 
-async fn left(host: &MemHost, (group, shard): (GroupId, u16)) -> Vec<u64> {
-    let all = Asker::connect(host, shard).await.read_all(group, 0).await.unwrap();
+async fn left(backend: &MemHost, (group, shard): (GroupId, u16)) -> Vec<u64> {
+    let all = Asker::connect(backend, shard).await.read_all(group, 0).await.unwrap();
     all.into_iter().map(|(offset, _)| offset).collect()
 }
 
-async fn stats(host: &MemHost, group: GroupId) -> QueueDescription {
-    let asker = Asker::connect_newest(host, 0).await;
+async fn stats(backend: &MemHost, group: GroupId) -> QueueDescription {
+    let asker = Asker::connect_newest(backend, 0).await;
     asker.ask(&DescribeQueuesRequest { groups: vec![group] }).await.unwrap().queues.remove(0)
 }
 
@@ -100,7 +100,7 @@ fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
 
 /// Produces one batch with the given timestamp.
 async fn produce_at(
-    host: &MemHost,
+    backend: &MemHost,
     (group, shard): (GroupId, u16),
     time_ms: i64,
     compression: Compression,
@@ -109,13 +109,13 @@ async fn produce_at(
     let mut batch = BatchBuilder::new(0, compression).unwrap().with_uncompressed_limit(usize::MAX);
     values.iter().for_each(|value| _ = batch.append(UnixMillis(time_ms), None, Some(value), &[]).unwrap());
     let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch.finish() };
-    Asker::connect(host, shard).await.ask(&produce).await.map(drop)
+    Asker::connect(backend, shard).await.ask(&produce).await.map(drop)
 }
 
 #[test]
 fn stats_count_partitions_on_every_shard_of_a_single_node() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let asker = Asker::connect_newest(&host, 0).await;
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let asker = Asker::connect_newest(&backend, 0).await;
         let settings = pairs(&[("queue", "true")]);
         asker.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 4, settings }).await.unwrap();
         let groups = asker.groups("jobs").await;
@@ -127,9 +127,9 @@ fn stats_count_partitions_on_every_shard_of_a_single_node() {
 #[test]
 fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restart_too() {
     let world = MemWorld::new();
-    on_a_node(&world, |host| async move {
-        let queue = queue(&host, &[], 6).await;
-        let (one, two) = (Worker::new(&host, queue, 1).await, Worker::new(&host, queue, 2).await);
+    on_a_node(&world, |backend| async move {
+        let queue = queue(&backend, &[], 6).await;
+        let (one, two) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
         assert_eq!(one.take(2, 0).await.lent[0].end, Offset(2));
         assert_eq!(two.take(2, 0).await.lent[0].first, Offset(2));
         let error = two.say(1, 3, Verdict::Accept).await.unwrap_err();
@@ -138,39 +138,43 @@ fn each_record_has_one_worker_and_what_is_accepted_is_gone_for_all_over_a_restar
         one.say(0, 1, Verdict::Accept).await.unwrap();
         // The answer may have been lost.
         one.say(0, 1, Verdict::Accept).await.unwrap();
-        host.sleep(Duration::from_secs(2)).await;
-        assert_eq!(left(&host, queue).await, [1, 2, 3, 4, 5], "1 is not done, and holds what lies behind it");
+        backend.sleep(Duration::from_secs(2)).await;
+        assert_eq!(
+            left(&backend, queue).await,
+            [1, 2, 3, 4, 5],
+            "1 is not done, and holds what lies behind it"
+        );
     });
-    on_a_node(&world, |host| async move {
-        let native = Asker::connect(&host, 0).await;
+    on_a_node(&world, |backend| async move {
+        let native = Asker::connect(&backend, 0).await;
         let queue = place(&native, "jobs").await;
-        let worker = Worker::new(&host, queue, 3).await;
+        let worker = Worker::new(&backend, queue, 3).await;
         let mut again = Vec::new();
         while let Some(one) = worker.one(0).await {
             again.push(one);
         }
         assert_eq!(again, [(1, 2), (4, 1), (5, 1)], "1 was lent before, the accepted ones never come again");
         worker.say(1, 6, Verdict::Accept).await.unwrap();
-        host.sleep(Duration::from_secs(2)).await;
-        assert_eq!(left(&host, queue).await, [0; 0]);
+        backend.sleep(Duration::from_secs(2)).await;
+        assert_eq!(left(&backend, queue).await, [0; 0]);
     });
 }
 
 #[test]
 fn a_worker_that_is_gone_leaves_its_records_to_others_at_once_and_a_silent_one_when_its_time_is_over() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[("queue.lock.ms", "2000"), ("queue.retry.ms", "0")], 2).await;
-        let (gone, silent) = (Worker::new(&host, queue, 1).await, Worker::new(&host, queue, 2).await);
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[("queue.lock.ms", "2000"), ("queue.retry.ms", "0")], 2).await;
+        let (gone, silent) = (Worker::new(&backend, queue, 1).await, Worker::new(&backend, queue, 2).await);
         assert_eq!((gone.one(0).await, silent.one(0).await), (Some((0, 1)), Some((1, 1))));
-        let next = Worker::new(&host, queue, 3).await;
+        let next = Worker::new(&backend, queue, 3).await;
         assert_eq!(next.one(0).await, None);
-        let began = host.now();
+        let began = backend.now();
         drop(gone);
         assert_eq!(next.one(5000).await, Some((0, 2)));
-        assert!(host.now().since(began) < Duration::from_millis(500));
+        assert!(backend.now().since(began) < Duration::from_millis(500));
         next.say(0, 1, Verdict::Accept).await.unwrap();
         // The silent one says once that it lives.
-        host.sleep(Duration::from_millis(1500)).await;
+        backend.sleep(Duration::from_millis(1500)).await;
         silent.say(1, 2, Verdict::Renew).await.unwrap();
         assert_eq!(next.one(1000).await, None);
         assert_eq!(next.one(5000).await, Some((1, 2)));
@@ -180,40 +184,40 @@ fn a_worker_that_is_gone_leaves_its_records_to_others_at_once_and_a_silent_one_w
 
 #[test]
 fn a_record_that_nobody_can_do_becomes_a_dead_letter_and_holds_up_nobody() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[("queue.deliveries.max", "2"), ("queue.retry.ms", "0")], 3).await;
-        let worker = Worker::new(&host, queue, 1).await;
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[("queue.deliveries.max", "2"), ("queue.retry.ms", "0")], 3).await;
+        let worker = Worker::new(&backend, queue, 1).await;
         for deliveries in 1..=2 {
             assert_eq!(worker.one(1000).await, Some((0, deliveries)));
             worker.say(0, 1, Verdict::Release(None)).await.unwrap();
         }
         assert_eq!(worker.one(1000).await, Some((1, 1)));
         worker.say(1, 2, Verdict::Reject).await.unwrap();
-        host.sleep(Duration::from_secs(3)).await;
-        assert_eq!(left(&host, queue).await, [2]);
-        let native = Asker::connect(&host, 0).await;
+        backend.sleep(Duration::from_secs(3)).await;
+        assert_eq!(left(&backend, queue).await, [2]);
+        let native = Asker::connect(&backend, 0).await;
         let (letters, shard) = place(&native, "dlq.jobs").await;
-        let letters = Asker::connect(&host, shard).await.read_all(letters, 0).await.unwrap();
+        let letters = Asker::connect(&backend, shard).await.read_all(letters, 0).await.unwrap();
         assert_eq!(letters, [(0, "0".to_owned()), (1, "1".to_owned())]);
     });
 }
 
 #[test]
 fn a_waiting_worker_gets_a_record_as_soon_as_it_is_there_and_stats_say_where_all_are() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[], 0).await;
-        let worker = Worker::new(&host, queue, 1).await;
-        let producer = Asker::connect(&host, queue.1).await;
-        let (mine, group) = (host.clone(), queue.0);
-        drop(host.spawn(async move {
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[], 0).await;
+        let worker = Worker::new(&backend, queue, 1).await;
+        let producer = Asker::connect(&backend, queue.1).await;
+        let (mine, group) = (backend.clone(), queue.0);
+        drop(backend.spawn(async move {
             mine.sleep(Duration::from_secs(1)).await;
             producer.produce(group, &["0", "1", "2"]).await.unwrap();
         }));
-        let began = host.now();
+        let began = backend.now();
         assert_eq!(worker.one(30_000).await, Some((0, 1)));
-        let took = host.now().since(began);
+        let took = backend.now().since(began);
         assert!(took < Duration::from_millis(1100), "{took:?}");
-        let stats = Asker::connect_newest(&host, 0).await;
+        let stats = Asker::connect_newest(&backend, 0).await;
         let described = stats.ask(&DescribeQueuesRequest { groups: vec![group] }).await.unwrap();
         let queue = &described.queues[0];
         assert_eq!((queue.error, queue.ready, queue.lent, queue.waiting, queue.dead), (None, 2, 1, 0, 0));

@@ -6,7 +6,7 @@ use crate::hello;
 use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Listener, Stream};
+use flumen_io::{IoBackend, Listener, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -36,36 +36,36 @@ pub struct Handoff<P> {
 type Clerk = Box<dyn Fn(Identity, Bytes) -> Pin<Box<dyn Future<Output = Vec<u8>>>>>;
 
 /// Accepts for the whole node.
-pub struct Door<H: Host> {
-    host: H,
+pub struct Door<B: IoBackend> {
+    backend: B,
     roster: Rc<Roster>,
-    listener: H::Listener,
+    listener: B::Listener,
     closed: Cell<bool>,
     strangers: Cell<usize>,
     /// Why the last ones were turned away: the same reasons again and again would fill a log.
     told: RefCell<VecDeque<String>>,
-    send: Box<dyn Fn(Handoff<H::Parts>)>,
+    send: Box<dyn Fn(Handoff<B::Parts>)>,
     clerk: OnceCell<Clerk>,
 }
 
-impl<H: Host> Door<H> {
+impl<B: IoBackend> Door<B> {
     /// Listens for peers. `send` must bring each connection to the core of its shard.
     ///
     /// # Errors
     /// The address cannot be had, or may not be used without a secret.
     pub async fn open(
-        host: H,
+        backend: B,
         roster: Rc<Roster>,
         address: SocketAddr,
-        send: impl Fn(Handoff<H::Parts>) + 'static,
-    ) -> Result<Rc<Door<H>>> {
+        send: impl Fn(Handoff<B::Parts>) + 'static,
+    ) -> Result<Rc<Door<B>>> {
         roster.check_address(address)?;
         let taken = |error| {
             Error::new(Code::InvalidSetting, format!("cannot listen for peers at {address}: {error}"))
         };
-        let listener = host.listen(address).await.map_err(taken)?;
+        let listener = backend.listen(address).await.map_err(taken)?;
         Ok(Rc::new(Door {
-            host,
+            backend,
             roster,
             listener,
             closed: Cell::new(false),
@@ -84,7 +84,7 @@ impl<H: Host> Door<H> {
         let _ = self.clerk.set(Box::new(move |who, question| Box::pin(clerk(who, question))));
     }
 
-    async fn answer(&self, stream: &H::Stream, who: Identity, unread: BytesMut) -> Result<()> {
+    async fn answer(&self, stream: &B::Stream, who: Identity, unread: BytesMut) -> Result<()> {
         let question = hello::hear(stream, unread).await?;
         let Some(clerk) = self.clerk.get() else { return Ok(()) };
         hello::say(stream, &clerk(who, question).await).await
@@ -104,7 +104,7 @@ impl<H: Host> Door<H> {
                 Err(_) if self.closed.get() => break,
                 Err(error) => {
                     tracing::warn!(%error, "peers wait: no connection can be accepted now");
-                    self.host.sleep(ACCEPT_PAUSE).await;
+                    self.backend.sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
@@ -116,13 +116,14 @@ impl<H: Host> Door<H> {
         self.listener.close();
     }
 
-    fn welcome(self: &Rc<Self>, stream: H::Stream) {
+    fn welcome(self: &Rc<Self>, stream: B::Stream) {
         self.strangers.set(self.strangers.get() + 1);
         let this = self.clone();
-        drop(self.host.spawn(async move {
+        drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
             let late = |_| Err(Error::new(Code::Timeout, "no hello came in time"));
-            let heard = timeout(&this.host, limit, hello::answer(&this.host, &this.roster, &stream)).await;
+            let heard =
+                timeout(&this.backend, limit, hello::answer(&this.backend, &this.roster, &stream)).await;
             match heard.unwrap_or_else(late) {
                 Ok(hello::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
@@ -130,7 +131,7 @@ impl<H: Host> Door<H> {
                 }
                 Ok(hello::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
                     // Whoever gets no answer asks again.
-                    let _ = hello::in_time(&this.host, this.answer(&stream, identity, unread)).await;
+                    let _ = hello::in_time(&this.backend, this.answer(&stream, identity, unread)).await;
                     drop(stream.shutdown(Shutdown::Write));
                 }
                 Ok(hello::Caller { identity, .. }) => {
@@ -143,7 +144,7 @@ impl<H: Host> Door<H> {
         }));
     }
 
-    fn turn_away(&self, stream: &H::Stream, error: Error) {
+    fn turn_away(&self, stream: &B::Stream, error: Error) {
         let _ = stream.shutdown(Shutdown::Both);
         let mut told = self.told.borrow_mut();
         if !told.contains(&error.message) {

@@ -14,7 +14,7 @@ use crate::roster::{Identity, Member, Roster};
 use crate::secret::{PROOF_BYTES, Side, is_proven, prove};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_INQUIRY_BYTES_MAX, PEER_REASON_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use std::io::ErrorKind;
@@ -38,8 +38,8 @@ const _: () =
 ///
 /// # Errors
 /// Nobody answers in time, or it is no node, or it does not know the secret.
-pub async fn introduce<H: Host>(host: &H, roster: &Roster, address: SocketAddr) -> Result<Identity> {
-    let called = call(host, roster, &roster.me(), address, Purpose::Introduction).await?;
+pub async fn introduce<B: IoBackend>(backend: &B, roster: &Roster, address: SocketAddr) -> Result<Identity> {
+    let called = call(backend, roster, &roster.me(), address, Purpose::Introduction).await?;
     let _ = called.stream.shutdown(std::net::Shutdown::Both);
     Ok(called.identity)
 }
@@ -49,14 +49,14 @@ pub async fn introduce<H: Host>(host: &H, roster: &Roster, address: SocketAddr) 
 ///
 /// # Errors
 /// As [`introduce`], or the number belongs to another directory there.
-pub async fn recognize<H: Host>(
-    host: &H,
+pub async fn recognize<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     address: SocketAddr,
     cluster: Uuid,
 ) -> Result<bool> {
     let me = Identity { cluster: Some(cluster), ..roster.me() };
-    let called = call(host, roster, &me, address, Purpose::Link(ShardId(0))).await?;
+    let called = call(backend, roster, &me, address, Purpose::Link(ShardId(0))).await?;
     let _ = called.stream.shutdown(std::net::Shutdown::Both);
     Ok(called.is_later)
 }
@@ -66,15 +66,15 @@ pub async fn recognize<H: Host>(
 ///
 /// # Errors
 /// As [`introduce`]; [`Code::Closed`] while it has no clerk.
-pub async fn inquire<H: Host>(
-    host: &H,
+pub async fn inquire<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     address: SocketAddr,
     question: &[u8],
 ) -> Result<(Identity, Bytes)> {
     let Called { stream, identity, unread, .. } =
-        call(host, roster, &roster.me(), address, Purpose::Inquiry).await?;
-    let answer = in_time(host, async {
+        call(backend, roster, &roster.me(), address, Purpose::Inquiry).await?;
+    let answer = in_time(backend, async {
         say(&stream, question).await?;
         hear(&stream, unread).await
     })
@@ -84,9 +84,12 @@ pub async fn inquire<H: Host>(
 }
 
 /// Gives up an inquiry that takes too long.
-pub(crate) async fn in_time<H: Host, T>(host: &H, inquiry: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn in_time<B: IoBackend, T>(
+    backend: &B,
+    inquiry: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let late = |_| Err(Error::new(Code::Timeout, "the other node does not answer in time"));
-    timeout(host, Duration::from_millis(2 * PEER_HELLO_MS_MAX), inquiry).await.unwrap_or_else(late)
+    timeout(backend, Duration::from_millis(2 * PEER_HELLO_MS_MAX), inquiry).await.unwrap_or_else(late)
 }
 
 /// Writes a question or an answer.
@@ -109,14 +112,14 @@ pub(crate) async fn hear<S: Stream>(stream: &S, unread: BytesMut) -> Result<Byte
 
 /// Connects to the shard of a member at one of its addresses; after a failure, the next attempt uses another one. Beside the stream
 /// comes what the other end has said behind its hello.
-pub(crate) async fn connect<H: Host>(
-    host: &H,
+pub(crate) async fn connect<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     node: NodeId,
     (member, address): (&Member, SocketAddr),
     shard: ShardId,
-) -> Result<(H::Stream, BytesMut)> {
-    let error = match call(host, roster, &roster.me(), address, Purpose::Link(shard)).await {
+) -> Result<(B::Stream, BytesMut)> {
+    let error = match call(backend, roster, &roster.me(), address, Purpose::Link(shard)).await {
         Ok(Called { stream, identity, unread, .. })
             if identity.node == Some(node) && identity.directory == member.directory =>
         {
@@ -146,37 +149,37 @@ struct Called<S> {
     unread: BytesMut,
 }
 
-async fn call<H: Host>(
-    host: &H,
+async fn call<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     me: &Identity,
     address: SocketAddr,
     purpose: Purpose,
-) -> Result<Called<H::Stream>> {
+) -> Result<Called<B::Stream>> {
     roster.check_address(address)?;
     let hello = async {
-        let stream = host.connect(address).await.map_err(|error| match error.kind() {
+        let stream = backend.connect(address).await.map_err(|error| match error.kind() {
             ErrorKind::ConnectionRefused => Error::new(ENDED, format!("nothing listens at {address}")),
             _ => closed(format!("{address}: {error}")),
         })?;
-        let (identity, is_later, unread) = greet(host, roster, me, &stream, purpose).await?;
+        let (identity, is_later, unread) = greet(backend, roster, me, &stream, purpose).await?;
         roster.note_features(&identity);
         roster.note_reached(&identity, address);
         Ok(Called { stream, identity, is_later, unread })
     };
     let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
     let late = |_| Err(Error::new(Code::Timeout, format!("nobody answers at {address} in time")));
-    timeout(host, limit, hello).await.unwrap_or_else(late)
+    timeout(backend, limit, hello).await.unwrap_or_else(late)
 }
 
-async fn greet<H: Host>(
-    host: &H,
+async fn greet<B: IoBackend>(
+    backend: &B,
     roster: &Roster,
     me: &Identity,
-    stream: &H::Stream,
+    stream: &B::Stream,
     purpose: Purpose,
 ) -> Result<(Identity, bool, BytesMut)> {
-    let mine = Greeting::new(me, purpose, chance(host));
+    let mine = Greeting::new(me, purpose, chance(backend));
     write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
     let mut received = Received::default();
     let theirs = Greeting::read(&received.take(stream, GREETING_BYTES).await?)?;
@@ -207,11 +210,11 @@ pub(crate) struct Caller {
 }
 
 /// Hears who calls. Whoever cannot prove the secret learns nothing but who this node says it is.
-pub(crate) async fn answer<H: Host>(host: &H, roster: &Roster, stream: &H::Stream) -> Result<Caller> {
+pub(crate) async fn answer<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
     let mut received = Received::default();
     let theirs = Greeting::read(&received.take_greeting(stream).await?)?;
     let purpose = theirs.purpose();
-    let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), chance(host));
+    let mine = Greeting::new(&roster.me(), purpose.clone().unwrap_or(Purpose::Introduction), chance(backend));
     write(stream, Bytes::copy_from_slice(mine.bytes())).await?;
     // The caller comes to the same end by itself, and knows why.
     mine.agree(&theirs)?;
@@ -297,9 +300,9 @@ async fn write<S: Stream>(stream: &S, bytes: Bytes) -> Result<()> {
     written.map_err(|error| closed(format!("the connection broke before the hello was over: {error}")))
 }
 
-fn chance<H: Host>(host: &H) -> [u8; 32] {
+fn chance<B: IoBackend>(backend: &B) -> [u8; 32] {
     let mut chance = [0; 32];
-    chance.chunks_exact_mut(8).for_each(|bits| bits.copy_from_slice(&host.entropy().to_le_bytes()));
+    chance.chunks_exact_mut(8).for_each(|bits| bits.copy_from_slice(&backend.entropy().to_le_bytes()));
     chance
 }
 

@@ -7,7 +7,7 @@ use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
 use crate::links::Links;
 use bytes::Bytes;
 use flumen_io::local::{LocalQueue, Notify};
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_model::Code;
 use flumen_model::node::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_REQUEST_BYTES, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX,
@@ -72,9 +72,9 @@ impl Drop for Asker {
 }
 
 /// Three tasks serve it: one reads, one writes, and one gives signs and notices silence.
-pub(crate) fn open<H: Host>(links: &Rc<Links<H>>, handoff: Handoff<H::Parts>) {
+pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts>) {
     let Handoff { parts, caller, unread, .. } = handoff;
-    let connection = match links.host.adopt(parts) {
+    let connection = match links.backend.adopt(parts) {
         Ok(stream) => Connection::new(stream),
         Err(error) => return tracing::warn!(%error, "a peer's connection was lost between two cores"),
     };
@@ -86,19 +86,19 @@ pub(crate) fn open<H: Host>(links: &Rc<Links<H>>, handoff: Handoff<H::Parts>) {
     });
 
     let (of, at, back) = (links.clone(), connection.clone(), service.clone());
-    drop(links.host.spawn(async move {
+    drop(links.backend.spawn(async move {
         // A node that has lost its number, or its place, speaks no longer; nor does one that cannot follow.
         let may_speak = || {
             let roster = &of.roster;
             !of.is_closed() && roster.check_member(&caller).is_ok() && roster.keeps_up(caller.features_known)
         };
-        keep(&of.host, &at, &back, may_speak).await;
+        keep(&of.backend, &at, &back, may_speak).await;
         at.end(closed("the other node is silent, or no member any more"));
         back.end();
     }));
 
     let (at, back) = (connection.clone(), service.clone());
-    drop(links.host.spawn(async move {
+    drop(links.backend.spawn(async move {
         while let Some(slices) = back.answers.pop().await {
             let bytes = bytes_of(&slices);
             if at.stream.write(slices).await.0.is_err() {
@@ -117,7 +117,7 @@ pub(crate) fn open<H: Host>(links: &Rc<Links<H>>, handoff: Handoff<H::Parts>) {
 
     let (of, node) = (links.clone(), caller.node.unwrap_or_default());
     links.note_caller(node);
-    drop(links.host.spawn(async move {
+    drop(links.backend.spawn(async move {
         let take = |frame: frame::Received| {
             if of.is_closed() {
                 return Err(closed("this node ends"));
@@ -146,9 +146,9 @@ pub(crate) fn open<H: Host>(links: &Rc<Links<H>>, handoff: Handoff<H::Parts>) {
     }));
 }
 
-async fn keep<H: Host>(
-    host: &H,
-    connection: &Connection<H::Stream>,
+async fn keep<B: IoBackend>(
+    backend: &B,
+    connection: &Connection<B::Stream>,
     service: &Service,
     may_speak: impl Fn() -> bool,
 ) {
@@ -162,7 +162,7 @@ async fn keep<H: Host>(
             missed = 0;
             service.send(vec![frame::sign()]);
         }
-        host.sleep(Duration::from_millis(PEER_SIGN_MS)).await;
+        backend.sleep(Duration::from_millis(PEER_SIGN_MS)).await;
     }
 }
 

@@ -9,7 +9,7 @@ use crate::outgoing::Outgoing;
 use crate::roster::Member;
 use bytes::Bytes;
 use flumen_io::local::{Either, Notify, select2};
-use flumen_io::{Host, Mono, Stream};
+use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::node::limits::{
     PEER_IDLE_MS_MAX, PEER_PAUSE_MS_MAX, PEER_PAUSE_MS_MIN, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX,
 };
@@ -49,7 +49,7 @@ pub(crate) struct Link {
 
 impl Link {
     /// A link whose task waits for the first message.
-    pub(crate) fn open<H: Host>(links: &Rc<Links<H>>, node: NodeId, shard: ShardId) -> Rc<Link> {
+    pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, node: NodeId, shard: ShardId) -> Rc<Link> {
         let link = Rc::new(Link {
             node,
             shard,
@@ -60,7 +60,7 @@ impl Link {
             unanswered: Cell::new(0),
             linked_since: Cell::new(None),
         });
-        drop(links.host.spawn(link.clone().run(links.clone())));
+        drop(links.backend.spawn(link.clone().run(links.clone())));
         link
     }
 
@@ -93,7 +93,7 @@ impl Link {
         self.filled.notify_one();
     }
 
-    async fn run<H: Host>(self: Rc<Self>, links: Rc<Links<H>>) {
+    async fn run<B: IoBackend>(self: Rc<Self>, links: Rc<Links<B>>) {
         let mut pause_ms = PEER_PAUSE_MS_MIN;
         let mut told = VecDeque::new();
         // When a connection has broken it is looked what became of the node, also by who has nothing to say.
@@ -117,7 +117,7 @@ impl Link {
             if links.is_closed() {
                 return;
             }
-            let was_linked = linked_since.map(|since| links.host.now().since(since));
+            let was_linked = linked_since.map(|since| links.backend.now().since(since));
             if was_linked.is_some_and(|long| long > Duration::from_millis(PEER_PAUSE_MS_MAX)) {
                 pause_ms = PEER_PAUSE_MS_MIN;
                 told.clear();
@@ -138,8 +138,8 @@ impl Link {
                 None if has_ended => 0,
                 None => knocks.saturating_sub(1),
             };
-            let pause = Duration::from_millis(pause_ms / 2 + links.host.entropy() % (pause_ms / 2 + 1));
-            select2(links.host.sleep(pause), links.closing.notified()).await;
+            let pause = Duration::from_millis(pause_ms / 2 + links.backend.entropy() % (pause_ms / 2 + 1));
+            select2(links.backend.sleep(pause), links.closing.notified()).await;
             pause_ms = (2 * pause_ms).min(PEER_PAUSE_MS_MAX);
             self.rests.set(false);
         }
@@ -147,35 +147,35 @@ impl Link {
 
     /// One connection, from its hello until it breaks. Ends well when there was nothing to say for long, or when this node
     /// ends.
-    async fn speak<H: Host>(self: &Rc<Self>, links: &Rc<Links<H>>) -> Result<()> {
+    async fn speak<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
         let stranger =
             || Error::new(Code::InvalidRequest, format!("node {} is no member of this cluster", self.node));
         let (member, address) = links.roster.route(self.node).ok_or_else(stranger)?;
         let connecting =
-            hello::connect(&links.host, &links.roster, self.node, (&member, address), self.shard);
+            hello::connect(&links.backend, &links.roster, self.node, (&member, address), self.shard);
         let (stream, unread) = match select2(connecting, links.closing.notified()).await {
             Either::Left(stream) => stream?,
             Either::Right(()) => return Ok(()),
         };
-        self.linked_since.set(Some(links.host.now()));
+        self.linked_since.set(Some(links.backend.now()));
         tracing::debug!(node = %self.node, shard = %self.shard, "linked to another node");
         let connection = Connection::new(stream);
         let (link, of, at) = (self.clone(), links.clone(), connection.clone());
         let room = if self.unanswered.get() > 0 { RECEIVE_BYTES } else { SIGNS_BYTES };
-        let listener = links.host.spawn(async move {
+        let listener = links.backend.spawn(async move {
             let take = |frame: Received| link.hear(&of, frame);
             at.end(at.read(unread, room, take, async || ()).await);
             link.wake();
         });
         let (link, of, at) = (self.clone(), links.clone(), connection.clone());
-        drop(links.host.spawn(async move {
+        drop(links.backend.spawn(async move {
             let may_hear = || {
                 let known = of.roster.features_of(link.node).unwrap_or_default();
                 let is_same =
                     |now: Member| now.directory == member.directory && now.addresses.contains(&address);
                 of.roster.member(link.node).is_some_and(is_same) && of.roster.keeps_up(known)
             };
-            link.keep(&of.host, &at, may_hear).await;
+            link.keep(&of.backend, &at, may_hear).await;
         }));
         let written = self.write(links, &connection).await;
         if let Err(why) = &written {
@@ -187,20 +187,20 @@ impl Link {
         written
     }
 
-    async fn write<H: Host>(&self, links: &Links<H>, connection: &Connection<H::Stream>) -> Result<()> {
-        let mut spoke = links.host.now();
+    async fn write<B: IoBackend>(&self, links: &Links<B>, connection: &Connection<B::Stream>) -> Result<()> {
+        let mut spoke = links.backend.now();
         loop {
             if let Some(why) = connection.ended() {
                 return Err(why);
             }
             let frame = self.outgoing.borrow_mut().take();
             let is_idle = || {
-                let silence = links.host.now().since(spoke);
+                let silence = links.backend.now().since(spoke);
                 self.unanswered.get() == 0 && silence > Duration::from_millis(PEER_IDLE_MS_MAX)
             };
             let slices = match frame {
                 Some(slices) => {
-                    spoke = links.host.now();
+                    spoke = links.backend.now();
                     slices
                 }
                 None if links.is_closed() || is_idle() => return Ok(()),
@@ -221,7 +221,7 @@ impl Link {
     }
 
     /// Takes in what the other end says: signs of life, and answers.
-    fn hear<H: Host>(&self, links: &Links<H>, frame: Received) -> Result<()> {
+    fn hear<B: IoBackend>(&self, links: &Links<B>, frame: Received) -> Result<()> {
         match frame.into_parcel() {
             Ok(parcel) => {
                 self.unanswered.set(self.unanswered.get().saturating_sub(1));
@@ -232,10 +232,15 @@ impl Link {
     }
 
     /// Has a sign of life sent whenever nothing was heard for a while, and ends a connection on which nothing comes back.
-    async fn keep<H: Host>(&self, host: &H, connection: &Connection<H::Stream>, may_hear: impl Fn() -> bool) {
+    async fn keep<B: IoBackend>(
+        &self,
+        backend: &B,
+        connection: &Connection<B::Stream>,
+        may_hear: impl Fn() -> bool,
+    ) {
         let mut missed = 0;
         while connection.ended().is_none() {
-            host.sleep(Duration::from_millis(PEER_SIGN_MS)).await;
+            backend.sleep(Duration::from_millis(PEER_SIGN_MS)).await;
             missed = if connection.has_heard() { 0 } else { missed + 1 };
             if missed > 0 {
                 self.sign_due.set(true);

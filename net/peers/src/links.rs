@@ -8,7 +8,7 @@ use crate::inlet::{self, Asker};
 use crate::link::Link;
 use crate::roster::Roster;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::{GroupId, NodeId, Result, ShardId};
 use flumen_replication::{Message, ReplicaId};
@@ -54,8 +54,8 @@ pub trait Audience {
 }
 
 /// The links of one shard, or of one core that asks.
-pub struct Links<H: Host> {
-    pub(crate) host: H,
+pub struct Links<B: IoBackend> {
+    pub(crate) backend: B,
     pub(crate) roster: Rc<Roster>,
     pub(crate) audience: Rc<dyn Audience>,
     links: RefCell<BTreeMap<(NodeId, ShardId), Rc<Link>>>,
@@ -67,11 +67,11 @@ pub struct Links<H: Host> {
     pub(crate) closing: Notify,
 }
 
-impl<H: Host> Links<H> {
+impl<B: IoBackend> Links<B> {
     /// Without any connection yet.
-    pub fn new(host: H, roster: Rc<Roster>, audience: Rc<dyn Audience>) -> Rc<Links<H>> {
+    pub fn new(backend: B, roster: Rc<Roster>, audience: Rc<dyn Audience>) -> Rc<Links<B>> {
         Rc::new(Links {
-            host,
+            backend,
             roster,
             audience,
             links: RefCell::default(),
@@ -123,7 +123,7 @@ impl<H: Host> Links<H> {
         let mut lost = self.lost.borrow_mut();
         if lost.is_empty() {
             let this = self.clone();
-            drop(self.host.spawn(async move {
+            drop(self.backend.spawn(async move {
                 let lost = std::mem::take(&mut *this.lost.borrow_mut());
                 lost.into_iter().for_each(|((group, to), snapshot)| this.audience.lost(group, to, snapshot));
             }));
@@ -132,7 +132,7 @@ impl<H: Host> Links<H> {
     }
 
     /// Hears what a connection brings that the [`crate::Door`] has let in for this shard.
-    pub fn serve(self: &Rc<Self>, handoff: Handoff<H::Parts>) {
+    pub fn serve(self: &Rc<Self>, handoff: Handoff<B::Parts>) {
         inlet::open(self, handoff);
     }
 

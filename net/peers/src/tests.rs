@@ -12,8 +12,8 @@ mod strangers;
 
 use crate::{Asker, Audience, Door, Identity, Links, Member, Roster, Secret};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{GroupId, NodeId, Result, ShardId, UnixMillis};
 use flumen_replication::{Message, ReplicaId};
@@ -130,30 +130,31 @@ fn identity(node: u32) -> Identity {
     }
 }
 
-struct Node<H: Host> {
+struct Node<B: IoBackend> {
     id: NodeId,
     roster: Rc<Roster>,
     ears: Rc<Ears>,
-    links: Rc<Links<H>>,
-    door: Rc<Door<H>>,
+    links: Rc<Links<B>>,
+    door: Rc<Door<B>>,
 }
 
-impl<H: Host> Node<H> {
-    async fn start(host: &H, me: Identity, secret: Option<Secret>) -> Node<H> {
+impl<B: IoBackend> Node<B> {
+    async fn start(backend: &B, me: Identity, secret: Option<Secret>) -> Node<B> {
         let (roster, ears) = (Rc::new(Roster::new(me, secret)), Rc::new(Ears::default()));
-        let links = Links::new(host.clone(), roster.clone(), ears.clone());
+        let links = Links::new(backend.clone(), roster.clone(), ears.clone());
         let inside = links.clone();
-        let door = Door::open(host.clone(), roster.clone(), LOOPBACK, move |handoff| inside.serve(handoff));
+        let door =
+            Door::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| inside.serve(handoff));
         let door = door.await.expect("loopback needs no secret");
-        drop(host.spawn(door.clone().run()));
+        drop(backend.spawn(door.clone().run()));
         Node { id: me.node.unwrap_or_default(), roster, ears, links, door }
     }
 
-    fn send(&self, to: &Node<H>, messages: impl IntoIterator<Item = Message>) {
+    fn send(&self, to: &Node<B>, messages: impl IntoIterator<Item = Message>) {
         self.links.send(to.id, SHARD, GROUP, messages);
     }
 
-    fn ask(&self, to: &Node<H>, parcel: impl Into<Bytes>) -> Result<()> {
+    fn ask(&self, to: &Node<B>, parcel: impl Into<Bytes>) -> Result<()> {
         self.links.ask(to.id, SHARD, vec![parcel.into()])
     }
 
@@ -175,29 +176,29 @@ impl<H: Host> Node<H> {
 }
 
 /// So many nodes that know each other.
-async fn cluster<H: Host>(host: &H, nodes: u32) -> Vec<Node<H>> {
+async fn cluster<B: IoBackend>(backend: &B, nodes: u32) -> Vec<Node<B>> {
     let mut all = Vec::new();
     for node in 1..=nodes {
-        all.push(Node::start(host, identity(node), secret("shared")).await);
+        all.push(Node::start(backend, identity(node), secret("shared")).await);
     }
     acquaint(&all);
     all
 }
 
-fn acquaint<H: Host>(nodes: &[Node<H>]) {
+fn acquaint<B: IoBackend>(nodes: &[Node<B>]) {
     nodes.iter().for_each(|node| node.roster.set_members(nodes.iter().map(Node::as_member)));
 }
 
 /// Waits until it is so; fails after a minute.
-async fn until<H: Host>(host: &H, what: &str, done: impl Fn() -> bool) {
-    let start = host.now();
+async fn until<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
+    let start = backend.now();
     while !done() {
-        assert!(host.now().since(start) < Duration::from_secs(60), "never happened: {what}");
-        host.sleep(Duration::from_millis(5)).await;
+        assert!(backend.now().since(start) < Duration::from_secs(60), "never happened: {what}");
+        backend.sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Runs on one simulated core.
-fn run<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(MemHost) -> F + Send + 'static) {
+fn run<F: Future<Output = ()> + 'static>(seed: u64, main: impl FnOnce(MemBackend) -> F + Send + 'static) {
     MemMachine::new(MemWorld::new(), seed).run(vec![main]).expect("it ends");
 }

@@ -5,8 +5,8 @@ use super::strangers::batch;
 use super::{Seed, seed};
 use crate::targets::{EDIT_BYTES, on_core, recovery_files};
 use bytes::Bytes;
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_log::RollLimits;
 use flumen_log::journal::{self, Frame, FrameKind, Journal, JournalSpec, ScanReport, ScanVisitor};
 use flumen_log::segment::{BatchRef, OpenFiles, Segments, SegmentsSpec};
@@ -45,9 +45,9 @@ fn superblock() -> Seed {
         created_ms: 1_700_000_000_000,
         member: Some(Member { node: NodeId(2), known }),
     };
-    on_core(&world, |host| async move {
-        host.create_dir_all(Path::new("/data")).await.expect("made");
-        block.create(&host, Path::new("/data")).await.expect("the disk is well");
+    on_core(&world, |backend| async move {
+        backend.create_dir_all(Path::new("/data")).await.expect("made");
+        block.create(&backend, Path::new("/data")).await.expect("the disk is well");
     });
     seed("superblock", "one", world.read_file("/data/super.A").expect("written"))
 }
@@ -73,11 +73,11 @@ fn journals() -> Vec<Seed> {
         mark_idle: Duration::from_millis(1),
     };
     let (world, path) = (MemWorld::new(), spec.dir.join("J0000"));
-    let end = on_core(&world, |host| async move {
-        host.create_dir_all(&spec.dir).await.expect("made");
-        journal::format(&host, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
-        let report = journal::scan(&host, &spec, &mut Nobody).await.expect("it is there");
-        write_journal(&host, spec, &report).await
+    let end = on_core(&world, |backend| async move {
+        backend.create_dir_all(&spec.dir).await.expect("made");
+        journal::format(&backend, &spec, |_, _| {}).await.expect("a fresh directory is formatted");
+        let report = journal::scan(&backend, &spec, &mut Nobody).await.expect("it is there");
+        write_journal(&backend, spec, &report).await
     });
     let mut image = world.read_file(path).expect("written");
     // Behind the last write is the noise of formatting; a block of it is enough.
@@ -88,7 +88,7 @@ fn journals() -> Vec<Seed> {
 }
 
 /// Writes a frame of every kind; tells where the last write ends in the file.
-async fn write_journal(host: &MemHost, spec: JournalSpec, report: &ScanReport) -> usize {
+async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanReport) -> usize {
     const KINDS: [FrameKind; 9] = [
         FrameKind::Point,
         FrameKind::Batch,
@@ -100,10 +100,10 @@ async fn write_journal(host: &MemHost, spec: JournalSpec, report: &ScanReport) -
         FrameKind::Checkpoint,
         FrameKind::Reset,
     ];
-    let journal = Rc::new(Journal::open(host, spec, report).await.expect("a fresh file is begun"));
+    let journal = Rc::new(Journal::open(backend, spec, report).await.expect("a fresh file is begun"));
     let (writing, (sender, ends)) = (journal.clone(), std::sync::mpsc::channel());
     let on_durable = move |durable: journal::Durable| sender.send(durable.lsn_end).expect("somebody waits");
-    let writer = host.spawn(async move { writing.run_writer(on_durable).await });
+    let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
     for (number, kinds) in KINDS.chunks(3).enumerate() {
         let frame = |kind: &FrameKind| Frame {
             kind: *kind,
@@ -115,7 +115,7 @@ async fn write_journal(host: &MemHost, spec: JournalSpec, report: &ScanReport) -
             payload: Bytes::from(vec![number as u8; 90]),
         };
         journal.append(kinds.iter().map(frame).collect::<Vec<_>>());
-        host.sleep(Duration::from_micros(500)).await;
+        backend.sleep(Duration::from_micros(500)).await;
     }
     journal.close();
     writer.await.expect("nothing failed");
@@ -130,7 +130,7 @@ fn ends_origin(report: &ScanReport) -> u64 {
 
 fn segments() -> Vec<Seed> {
     let world = MemWorld::new();
-    let (states, names) = on_core(&world, |host| async move {
+    let (states, names) = on_core(&world, |backend| async move {
         let spec = SegmentsSpec { dir: "/data/t/0".into(), seed: 7, open_files: Rc::new(OpenFiles::new(8)) };
         let segments = Segments::empty(spec);
         let roll = RollLimits { segment_bytes: 8 * 1024, segment_ms: u64::MAX };
@@ -138,12 +138,12 @@ fn segments() -> Vec<Seed> {
         for number in 0..60 {
             segments.push(stored(number));
             if number % 20 == 7 {
-                segments.spread(&host, true, roll).await.expect("the disk is well");
+                segments.spread(&backend, true, roll).await.expect("the disk is well");
                 states.push(segments.state().encode());
             }
         }
         states.push(segments.state().encode());
-        (states, host.list_dir(Path::new("/data/t/0")).await.expect("listed"))
+        (states, backend.list_dir(Path::new("/data/t/0")).await.expect("listed"))
     });
     let mut seeds: Vec<_> =
         states.iter().enumerate().map(|(at, state)| seed("segment_state", format!("{at}"), state)).collect();

@@ -5,8 +5,8 @@ use crate::chance::Chance;
 use crate::mutate::mutated;
 use bytes::BytesMut;
 use flumen_io::local::timeout;
-use flumen_io::mem::{MemHost, MemMachine, MemStream, MemWorld};
-use flumen_io::{Host, Machine, Read, Stream};
+use flumen_io::mem::{MemBackend, MemMachine, MemStream, MemWorld};
+use flumen_io::{IoBackend, Machine, Read, Stream};
 use flumen_kafka::client::next_answer;
 use flumen_kafka::examples::{example, frame};
 use flumen_kafka::{APIS, Api, Header};
@@ -48,28 +48,28 @@ pub(super) fn kafka_node(data: &[u8]) {
     let requests = requests(data);
     let mut machine = MemMachine::new(MemWorld::new(), 1);
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
-    let mut all: Vec<Main<MemHost>> = mains(&mut machine, 1, config(), seen.clone(), handle.clone());
-    let stranger = async move |host: MemHost| {
+    let mut all: Vec<Main<MemBackend>> = mains(&mut machine, 1, config(), seen.clone(), handle.clone());
+    let stranger = async move |backend: MemBackend| {
         let node = loop {
             match seen.0.get() {
                 Some(node) => break node.clone().expect("it starts"),
-                None => host.sleep(Duration::from_millis(1)).await,
+                None => backend.sleep(Duration::from_millis(1)).await,
             }
         };
         let metadata = Header { api: Api::Metadata, version: 9, correlation: 1 };
         let question = frame(metadata, &example(metadata));
-        let bystander = host.connect(node).await.expect("it listens");
-        assert!(is_answered(&host, &bystander, &question).await, "the topics of the examples are made");
-        let mut stream = host.connect(node).await.expect("it listens");
+        let bystander = backend.connect(node).await.expect("it listens");
+        assert!(is_answered(&backend, &bystander, &question).await, "the topics of the examples are made");
+        let mut stream = backend.connect(node).await.expect("it listens");
         for request in requests {
-            if !is_answered(&host, &stream, &request).await {
-                stream = host.connect(node).await.expect("it listens still");
+            if !is_answered(&backend, &stream, &request).await {
+                stream = backend.connect(node).await.expect("it listens still");
             }
         }
-        assert!(is_answered(&host, &bystander, &question).await, "others are served");
+        assert!(is_answered(&backend, &bystander, &question).await, "others are served");
         handle.stop();
     };
-    all.push(Box::new(move |host| Box::pin(stranger(host))));
+    all.push(Box::new(move |backend| Box::pin(stranger(backend))));
     machine.run(all).expect("the node ends when it is told to");
 }
 
@@ -114,7 +114,7 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Whether an answer comes before the connection ends or the patience.
-async fn is_answered(host: &MemHost, stream: &MemStream, request: &[u8]) -> bool {
+async fn is_answered(backend: &MemBackend, stream: &MemStream, request: &[u8]) -> bool {
     let answer = async {
         stream.write(vec![request.to_vec().into()]).await.0.ok()?;
         let mut received = BytesMut::with_capacity(64 * 1024);
@@ -130,5 +130,5 @@ async fn is_answered(host: &MemHost, stream: &MemStream, request: &[u8]) -> bool
             }
         }
     };
-    matches!(timeout(host, PATIENCE, answer).await, Ok(Some(_)))
+    matches!(timeout(backend, PATIENCE, answer).await, Ok(Some(_)))
 }

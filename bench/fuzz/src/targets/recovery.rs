@@ -7,7 +7,7 @@ mod base;
 use crate::targets::log::on_core;
 use base::{Base, NoMachine};
 use bytes::Bytes;
-use flumen_io::mem::MemHost;
+use flumen_io::mem::MemBackend;
 use flumen_log::recovery::Traces;
 use flumen_log::segment::ReadBudget;
 use flumen_log::{GroupLog, recovery as log_recovery};
@@ -74,11 +74,11 @@ pub(super) fn recovery(data: &[u8]) {
             data.chunks_exact(EDIT_BYTES).take(EDITS_MAX).map(|edit| Edit::read(edit, &base.files)).collect();
         edits.iter().for_each(|edit| edit.apply(base));
         let spec = base.spec.clone();
-        let outcome = on_core(&base.world, |host| async move {
-            let found = log_recovery::inspect(&host, spec, &mut NoMachine).await.ok()?;
+        let outcome = on_core(&base.world, |backend| async move {
+            let found = log_recovery::inspect(&backend, spec, &mut NoMachine).await.ok()?;
             let mut groups = BTreeMap::new();
             for log in found.groups {
-                let shown = read_all(&host, &log).await;
+                let shown = read_all(&backend, &log).await;
                 groups.insert(log.group(), shown);
             }
             Some((groups, found.traces, !found.report.damage.is_empty()))
@@ -88,13 +88,13 @@ pub(super) fn recovery(data: &[u8]) {
     });
 }
 
-async fn read_all(host: &MemHost, log: &Rc<GroupLog<MemHost>>) -> Shown {
+async fn read_all(backend: &MemBackend, log: &Rc<GroupLog<MemBackend>>) -> Shown {
     let budget = ReadBudget::new(1 << 20, 128 * 1024);
     let mut shown = Shown { batches: Vec::new(), admits: log.damaged().is_some() };
     let Some(segments) = log.segments() else { return shown };
     let (mut from, end) = (log.log_start(), log.high_watermark());
     while from < end {
-        match segments.read(host, &budget, from, end, 1 << 20).await {
+        match segments.read(backend, &budget, from, end, 1 << 20).await {
             Ok(runs) if runs.is_empty() => break,
             Ok(runs) => {
                 for run in runs {

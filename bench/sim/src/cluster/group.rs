@@ -7,7 +7,7 @@ use super::{TOPIC, site};
 use crate::chance::Chance;
 use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::Promise;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use flumen_kafka::messages::{
@@ -49,7 +49,7 @@ impl Committer {
             group: StrBytes::from_string(format!("readers-{number}")),
             patience: scene.plan.patience(number),
             at: 0,
-            asker: KafkaAsker::at(&scene.host, "committer", Dialect::Librdkafka, site::kafka(0)),
+            asker: KafkaAsker::at(&scene.backend, "committer", Dialect::Librdkafka, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
             asked: 0,
@@ -67,7 +67,7 @@ impl Committer {
                 self.find_coordinator().await;
             }
             let wait = self.chance.skewed(5, if self.scene.plan.are_restless { 40 } else { 300 });
-            self.scene.host.sleep(Duration::from_millis(wait)).await;
+            self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
         while !self.scene.book.is_broken() && !self.look().await {
             self.find_coordinator().await;
@@ -102,7 +102,7 @@ impl Committer {
         match code {
             Some(codes::NONE) => {
                 (self.acked, self.committed_for) = (self.asked, self.scene.coordinator());
-                self.progress.acked_at.set(self.scene.host.now().0);
+                self.progress.acked_at.set(self.scene.backend.now().0);
                 self.scene.count("commits acked", 1);
                 return true;
             }
@@ -160,7 +160,7 @@ impl Committer {
     }
 
     async fn find_coordinator(&mut self) {
-        self.scene.host.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(LOOK_AGAIN).await;
         let request = FindCoordinatorRequest::default().with_key(self.group.clone());
         let told = self.asker.ask(Api::FindCoordinator, &request, self.patience).await;
         let told: Option<FindCoordinatorResponse> = told;

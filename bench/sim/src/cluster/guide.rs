@@ -5,7 +5,7 @@ use super::scene::Scene;
 use super::{ANSWERS_WITHIN, site};
 use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::PartKey;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};
@@ -32,8 +32,8 @@ pub(super) async fn next_leader(scene: &Rc<Scene>, before: usize) -> Option<usiz
         guide
     };
     let mut heralds: Vec<Guide> = (0..scene.plan.nodes).filter(|node| *node != before).map(herald).collect();
-    let until = scene.host.now().plus(ELECTS_WITHIN);
-    while scene.host.now() < until && !scene.book.is_broken() {
+    let until = scene.backend.now().plus(ELECTS_WITHIN);
+    while scene.backend.now() < until && !scene.book.is_broken() {
         for herald in &mut heralds {
             if let Some((node, epoch)) = herald.told().await
                 && node == herald.at
@@ -42,7 +42,7 @@ pub(super) async fn next_leader(scene: &Rc<Scene>, before: usize) -> Option<usiz
                 return Some(node);
             }
         }
-        scene.host.sleep(HERALD).await;
+        scene.backend.sleep(HERALD).await;
     }
     None
 }
@@ -60,7 +60,7 @@ pub(super) struct Guide {
 impl Guide {
     pub(super) fn new(scene: &Rc<Scene>, client: &str, key: PartKey) -> Guide {
         let at = key.number as usize % scene.plan.nodes;
-        let asker = KafkaAsker::at(&scene.host, client, Dialect::Librdkafka, site::kafka(at));
+        let asker = KafkaAsker::at(&scene.backend, client, Dialect::Librdkafka, site::kafka(at));
         let topic = TopicName(StrBytes::from_string(scene.name_of(key)));
         Guide { scene: scene.clone(), key, topic, at, asker, patience: ANSWERS_WITHIN }
     }
@@ -115,7 +115,7 @@ impl Guide {
 
     /// The node that was asked does not lead, or does not answer.
     pub(super) async fn look_elsewhere(&mut self) {
-        self.scene.host.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(LOOK_AGAIN).await;
         let named = self.told().await.map(|(node, _)| node);
         self.turn_to(self.scene.plan.next_asked(self.at, named));
     }

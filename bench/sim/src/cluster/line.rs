@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::oracle::{ProducerKind, Promise};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
 use bytes::Bytes;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -108,10 +108,10 @@ impl Line {
         while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.is_broken()) {
             if !self.has_identity().await || self.round().await == Turn::Elsewhere {
                 let wait = self.chance.below(self.back_off_ms + 1);
-                self.scene.host.sleep(Duration::from_millis(wait)).await;
+                self.scene.backend.sleep(Duration::from_millis(wait)).await;
                 let acked_at = Mono(self.progress.acked_at.get());
                 let is_loyal = self.scene.plan.are_loyal && acked_at.0 > 0;
-                if !is_loyal || self.scene.host.now().since(acked_at) > LOYAL_FOR {
+                if !is_loyal || self.scene.backend.now().since(acked_at) > LOYAL_FOR {
                     self.guide.look_elsewhere().await;
                 }
             }
@@ -124,7 +124,7 @@ impl Line {
                 _ if plan.are_restless => self.chance.skewed(1, 60),
                 _ => self.chance.skewed(1, 250),
             };
-            self.scene.host.sleep(Duration::from_millis(wait)).await;
+            self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
         self.progress.is_settled.set(self.open.is_empty());
     }
@@ -167,7 +167,7 @@ impl Line {
     fn settle(&mut self, sequence: i32, base: Option<u64>) {
         let Some(place) = self.open.iter().position(|parcel| parcel.sequence == sequence) else { return };
         let Some(parcel) = self.open.remove(place) else { return };
-        let (now, producer) = (self.scene.host.now().0, self.identity.map_or(0, |(id, _)| id.0));
+        let (now, producer) = (self.scene.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
         self.scene.book.stats.borrow_mut().most("milliseconds to an ack", (now - parcel.since) / 1_000_000);
         self.progress.acked_at.set(now);
         self.scene.acked(&Acked {
@@ -213,7 +213,7 @@ impl Line {
         let is_large = self.scene.plan.is_heavy || self.chance.below(100) < self.scene.plan.large;
         let count = if is_large { 1 } else { self.chance.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
-        let (now, wall) = (self.scene.host.now().0, UnixMillis(self.scene.host.wall_ms()));
+        let (now, wall) = (self.scene.backend.now().0, UnixMillis(self.scene.backend.wall_ms()));
         let mut ids = Vec::with_capacity(count as usize);
         for _ in 0..count {
             let len = match self.scene.plan.is_heavy {

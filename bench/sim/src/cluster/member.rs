@@ -9,7 +9,7 @@ use crate::face::{Dialect, KafkaAsker};
 use crate::load::kafka::{consumer, is_stranger, read_assignment, turns_away};
 use crate::oracle::{Credentials, Named};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::consumer_protocol_assignment::TopicPartition;
 use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
@@ -65,7 +65,7 @@ impl Member {
             number,
             instance: (number == 1).then(|| "static".to_string()),
             at,
-            asker: KafkaAsker::at(&scene.host, "member", Dialect::Librdkafka, site::kafka(at)),
+            asker: KafkaAsker::at(&scene.backend, "member", Dialect::Librdkafka, site::kafka(at)),
             chance: Chance::of(scene.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
             belonging: None,
@@ -98,12 +98,12 @@ impl Member {
                 }
             }
             let wait = self.chance.skewed(1, 200);
-            self.scene.host.sleep(Duration::from_millis(wait)).await;
+            self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     fn now(&self) -> u64 {
-        self.scene.host.now().0
+        self.scene.backend.now().0
     }
 
     async fn ask<A: Decodable>(
@@ -117,7 +117,7 @@ impl Member {
 
     /// Asks whoever it asked last who coordinates the group.
     async fn find_coordinator(&mut self) {
-        self.scene.host.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(LOOK_AGAIN).await;
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(GROUP));
         let told: Option<FindCoordinatorResponse> =
             self.ask(Api::FindCoordinator, &request, ANSWERS_WITHIN).await;
@@ -265,7 +265,7 @@ impl Member {
         let answer: Option<HeartbeatResponse> = self.ask(Api::Heartbeat, &request, ANSWERS_WITHIN).await;
         self.take_word(&by, answer.map(|answer| answer.error_code), asked_at).await;
         if self.belonging.is_some() {
-            self.beats_at = self.scene.host.now().plus(BEATS_EVERY).0;
+            self.beats_at = self.scene.backend.now().plus(BEATS_EVERY).0;
         }
     }
 
@@ -331,7 +331,7 @@ impl Member {
     async fn fall_silent(&mut self) {
         self.scene.count("members that fell silent", 1);
         let wait = self.chance.skewed(100, 2_000);
-        self.scene.host.sleep(SESSION + Duration::from_millis(wait)).await;
+        self.scene.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
     /// Commits as who it was.

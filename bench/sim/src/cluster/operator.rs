@@ -8,7 +8,7 @@ use super::{ANSWERS_WITHIN, site};
 use crate::chance::Chance;
 use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::{PartKey, ProducerKind, Promise, TopicKey, Wish};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::create_topics_request::CreatableTopic;
 use flumen_kafka::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -54,7 +54,7 @@ impl Operator {
         let operator = Operator {
             scene: scene.clone(),
             at: 0,
-            asker: KafkaAsker::at(&scene.host, "operator", Dialect::Java, site::kafka(0)),
+            asker: KafkaAsker::at(&scene.backend, "operator", Dialect::Java, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],
@@ -71,7 +71,7 @@ impl Operator {
                 true => [2, 5, 5][self.chance.below(3) as usize],
                 false => self.chance.below(8),
             };
-            let (before, began) = (self.topics[which], self.scene.host.now());
+            let (before, began) = (self.topics[which], self.scene.backend.now());
             match (deed, before) {
                 (0..=1, _) => self.delete_records().await,
                 (_, None) | (2..=3, _) if self.stays[which] => self.delete_records().await,
@@ -81,10 +81,10 @@ impl Operator {
                 (_, Some(key)) => self.fill(key).await,
             }
             // An order that was given up may still be on its way, and be carried out late.
-            let was_held_up = self.scene.host.now().since(began) >= ANSWERS_WITHIN;
+            let was_held_up = self.scene.backend.now().since(began) >= ANSWERS_WITHIN;
             self.stays[which] |= was_held_up && self.topics[which] != before;
             let wait = self.chance.skewed(10, 400);
-            self.scene.host.sleep(Duration::from_millis(wait)).await;
+            self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
         self.progress.is_settled.set(true);
     }
@@ -94,7 +94,7 @@ impl Operator {
         while !self.scene.is_over() {
             self.delete_records().await;
             let wait = self.chance.skewed(10, 200);
-            self.scene.host.sleep(Duration::from_millis(wait)).await;
+            self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
@@ -105,7 +105,7 @@ impl Operator {
     }
 
     fn now(&self) -> u64 {
-        self.scene.host.now().0
+        self.scene.backend.now().0
     }
 
     /// Asks one node after the other until one says for certain what is so. Gives the code, and whether that was the first try:
@@ -129,7 +129,7 @@ impl Operator {
             self.scene.count(&format!("administration refused: {code:?}"), 1);
             *self.progress.refusal.borrow_mut() = format!("node {}: {api:?}: {code:?}", self.at + 1);
             is_first = false;
-            self.scene.host.sleep(ASK_AGAIN).await;
+            self.scene.backend.sleep(ASK_AGAIN).await;
             self.at = (self.at + 1) % self.scene.plan.nodes;
             self.asker.turn_to(site::kafka(self.at));
         }
@@ -161,7 +161,7 @@ impl Operator {
                     format!("node {} refuses to make topic {name}, which is not there: {code}", self.at + 1);
                 return self.scene.report(Promise::DeletedComesBack, what);
             }
-            self.scene.host.sleep(ASK_AGAIN).await;
+            self.scene.backend.sleep(ASK_AGAIN).await;
             self.at = (self.at + 1) % self.scene.plan.nodes;
             self.asker.turn_to(site::kafka(self.at));
         }
@@ -225,7 +225,7 @@ impl Operator {
         let is_large = self.chance.one_in(1, 2);
         for _ in 0..TRIES {
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
-            let wall = UnixMillis(self.scene.host.wall_ms());
+            let wall = UnixMillis(self.scene.backend.wall_ms());
             let mut ids = Vec::new();
             // Only what is large gets files of its own soon.
             let bytes_max = if is_large { 100_000 } else { 4_000 };

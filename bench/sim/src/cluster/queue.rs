@@ -10,7 +10,7 @@ use super::scene::Scene;
 use super::{HEALS_WITHIN, verify};
 use crate::chance::Chance;
 use crate::oracle::{Promise, Violation};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -53,8 +53,8 @@ async fn insist<T>(
     (promise, what): (Promise, &str),
     mut ask: impl AsyncFnMut(&mut Guide) -> Option<T>,
 ) -> Option<T> {
-    let (mut guide, until) = (guide(scene, topic), scene.host.now().plus(HEALS_WITHIN));
-    while !scene.book.is_broken() && scene.host.now() < until {
+    let (mut guide, until) = (guide(scene, topic), scene.backend.now().plus(HEALS_WITHIN));
+    while !scene.book.is_broken() && scene.backend.now() < until {
         match ask(&mut guide).await {
             None => guide.look_elsewhere().await,
             found => return found,
@@ -94,8 +94,8 @@ impl Queue {
         let id = insist(scene, QUEUE, (Promise::NodeServes, "is not made"), create).await?;
         let loans = RefCell::new(Loans::new(DELIVERIES_MAX, LOCK));
         let queue = Rc::new(Queue { scene: scene.clone(), id, loans, busy: Cell::new(workers + 1) });
-        drop(scene.host.spawn(queue.clone().feed()));
-        (0..workers).for_each(|number| drop(scene.host.spawn(Worker::new(&queue, number).run())));
+        drop(scene.backend.spawn(queue.clone().feed()));
+        (0..workers).for_each(|number| drop(scene.backend.spawn(Worker::new(&queue, number).run())));
         Some(queue)
     }
 
@@ -111,14 +111,14 @@ impl Queue {
             if self.produce(&mut guide, chance.skewed(1, 8), chance.skewed(1, 20_000)).await.is_none() {
                 guide.look_elsewhere().await;
             }
-            self.scene.host.sleep(Duration::from_millis(chance.skewed(10, 200))).await;
+            self.scene.backend.sleep(Duration::from_millis(chance.skewed(10, 200))).await;
         }
         self.busy.update(|busy| busy - 1);
     }
 
     async fn produce(&self, guide: &mut Guide, count: u64, bytes: u64) -> Option<()> {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
-        let (wall, value) = (UnixMillis(self.scene.host.wall_ms()), vec![7; bytes as usize]);
+        let (wall, value) = (UnixMillis(self.scene.backend.wall_ms()), vec![7; bytes as usize]);
         (0..count)
             .for_each(|_| _ = builder.append(wall, None, Some(&value), &[]).expect("small records fit"));
         let data = PartitionProduceData::default().with_records(Some(builder.finish()));

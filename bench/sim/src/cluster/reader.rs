@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::oracle::{PartKey, Promise};
 use crate::payload::{Reading, open};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::fetch_response::PartitionData;
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -42,7 +42,7 @@ pub(super) async fn follow(scene: Rc<Scene>, part: u32) {
             None => guide.look_elsewhere().await,
         }
         let wait = chance.skewed(1, if scene.plan.are_restless { 30 } else { 250 });
-        scene.host.sleep(Duration::from_millis(wait)).await;
+        scene.backend.sleep(Duration::from_millis(wait)).await;
     }
 }
 
@@ -52,14 +52,14 @@ pub(super) async fn reread(scene: Rc<Scene>, part: u32) {
     let key = scene.key(part);
     let mut guide = Guide::new(&scene, "rereader", key);
     while !scene.is_over() {
-        let (mut next, mut since) = (scene.start_of(key), scene.host.now());
+        let (mut next, mut since) = (scene.start_of(key), scene.backend.now());
         while next < scene.end_of(key) && !scene.is_over() {
             match fetch(&scene, &mut guide, next.max(scene.start_of(key)), 1 << 18).await {
-                Some((reached, _)) if reached > next => (next, since) = (reached, scene.host.now()),
+                Some((reached, _)) if reached > next => (next, since) = (reached, scene.backend.now()),
                 Some(_) => {}
                 None => guide.look_elsewhere().await,
             }
-            let waited = scene.host.now().since(since);
+            let waited = scene.backend.now().since(since);
             if waited > SERVES_ON_WITHIN && next < scene.end_of(key) {
                 let words = scene.words(key);
                 let what = format!(
@@ -68,7 +68,7 @@ pub(super) async fn reread(scene: Rc<Scene>, part: u32) {
                 return scene.report(Promise::ServesOn, what);
             }
         }
-        scene.host.sleep(Duration::from_millis(100)).await;
+        scene.backend.sleep(Duration::from_millis(100)).await;
     }
 }
 
@@ -142,7 +142,7 @@ fn take(
             scene.leads(key, batch.leader_epoch(), taker);
         }
     }
-    let now = scene.host.now().0;
+    let now = scene.backend.now().0;
     scene.book.oracle.borrow_mut().fetched(key, next, high_watermark, &reading, now);
     (reading.batches.last().map_or(next, |batch| batch.1), reading)
 }
@@ -178,7 +178,7 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
             }
         }
         let wait = chance.skewed(5, if scene.plan.are_restless { 30 } else { 400 });
-        scene.host.sleep(Duration::from_millis(wait)).await;
+        scene.backend.sleep(Duration::from_millis(wait)).await;
     }
 }
 

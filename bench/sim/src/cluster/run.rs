@@ -15,8 +15,8 @@ use super::{FORMS_WITHIN, REPLICAS, SERVES_ON_WITHIN, TOPIC, guide::Guide, reade
 use crate::oracle::{Oracle, Promise, Violation};
 use crate::report::{Stats, Story, counted};
 use crate::run::{DATA, faults, take_panic};
-use flumen_io::Host;
-use flumen_io::mem::{ClusterMachine, MemCluster, MemHost, MemMachine, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemMachine, MemWorld};
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use flumen_kafka::{Api, StrBytes, codes};
@@ -117,10 +117,10 @@ fn give_disks(machines: &[ClusterMachine], cores: usize) {
 fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], book: &Rc<Book>) {
     let (plan, shared, machines, known) = (plan.clone(), cluster.clone(), machines.to_vec(), book.clone());
     let seed = plan.seed;
-    let script = move |host: MemHost| async move {
-        let site = |(number, machine)| Rc::new(Site::new(&host, machine, number, &plan));
+    let script = move |backend: MemBackend| async move {
+        let site = |(number, machine)| Rc::new(Site::new(&backend, machine, number, &plan));
         let sites = machines.into_iter().enumerate().map(site).collect();
-        let scene = Rc::new(Scene::new(plan, host, shared, sites, known));
+        let scene = Rc::new(Scene::new(plan, backend, shared, sites, known));
         conduct(&scene).await;
     };
     if let Err(error) = cluster.run(seed, script) {
@@ -130,39 +130,39 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], b
 
 /// Starts the clients that work all the time.
 fn begin_clients(scene: &Rc<Scene>) -> Vec<Rc<Progress>> {
-    let host = &scene.host;
+    let backend = &scene.backend;
     let mut lines = Vec::new();
     for part in 0..scene.plan.partitions {
         for _ in 0..scene.plan.producers {
             let (line, progress) = Line::new(scene, part, lines.len() as u32);
-            drop(host.spawn(line.run()));
+            drop(backend.spawn(line.run()));
             lines.push(progress);
         }
-        drop(host.spawn(reader::follow(scene.clone(), part)));
-        drop(host.spawn(reader::watch_ends(scene.clone(), part)));
+        drop(backend.spawn(reader::follow(scene.clone(), part)));
+        drop(backend.spawn(reader::watch_ends(scene.clone(), part)));
         if scene.plan.has_rereader {
-            drop(host.spawn(reader::reread(scene.clone(), part)));
+            drop(backend.spawn(reader::reread(scene.clone(), part)));
         }
     }
     for number in 0..scene.plan.committers {
         let (committer, progress) = Committer::new(scene, number);
-        drop(host.spawn(committer.run()));
+        drop(backend.spawn(committer.run()));
         lines.push(progress);
     }
     for number in 0..scene.plan.members {
         let (member, progress) = Member::new(scene, number);
-        drop(host.spawn(member.run()));
+        drop(backend.spawn(member.run()));
         lines.push(progress);
     }
     lines
 }
 
 async fn conduct(scene: &Rc<Scene>) {
-    let host = &scene.host;
+    let backend = &scene.backend;
     for site in &scene.sites {
-        drop(host.spawn(site.clone().keep_running(scene.clone())));
+        drop(backend.spawn(site.clone().keep_running(scene.clone())));
     }
-    drop(host.spawn(look_at_disks(scene.clone())));
+    drop(backend.spawn(look_at_disks(scene.clone())));
     if !forms(scene).await {
         return;
     }
@@ -177,16 +177,16 @@ async fn conduct(scene: &Rc<Scene>) {
     let steady = lines.clone();
     if scene.plan.has_operator {
         let (operator, progress) = Operator::new(scene);
-        drop(host.spawn(operator.run()));
+        drop(backend.spawn(operator.run()));
         lines.push(progress);
     }
     if scene.plan.are_restless {
-        drop(host.spawn(Operator::new(scene).0.trim()));
+        drop(backend.spawn(Operator::new(scene).0.trim()));
     }
     if !scene.wait(WORKS_FOR).await {
         return;
     }
-    let reshaped = host.spawn(Architect::new(scene).run());
+    let reshaped = backend.spawn(Architect::new(scene).run());
     let mut under_way = Vec::new();
     for trouble in scene.plan.troubles.clone() {
         if !scene.wait(trouble.after).await {
@@ -199,7 +199,7 @@ async fn conduct(scene: &Rc<Scene>) {
         }
         match scene.plan.is_one_by_one {
             true => serves_on(scene, &steady, trouble).await,
-            false => under_way.push(host.spawn(trouble.befall(scene.clone()))),
+            false => under_way.push(backend.spawn(trouble.befall(scene.clone()))),
         }
     }
     for trouble in under_way {
@@ -227,8 +227,8 @@ async fn conduct(scene: &Rc<Scene>) {
 async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble) {
     verify::all_are_served(scene, steady).await;
     let (told, lasts) = (format!("{:?} of {:?}", trouble.kind, trouble.whom), trouble.lasts);
-    let under_way = scene.host.spawn(trouble.befall(scene.clone()));
-    let served_since = scene.host.now().plus(SERVES_ON_WITHIN).0;
+    let under_way = scene.backend.spawn(trouble.befall(scene.clone()));
+    let served_since = scene.backend.now().plus(SERVES_ON_WITHIN).0;
     if !scene.wait(lasts - LOOKS_BEFORE).await {
         return;
     }
@@ -246,16 +246,16 @@ async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble)
 async fn look_at_disks(scene: Rc<Scene>) {
     loop {
         scene.look_at_disks();
-        scene.host.sleep(Duration::from_millis(10)).await;
+        scene.backend.sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until there is a cluster with a topic.
 async fn forms(scene: &Rc<Scene>) -> bool {
-    let until = scene.host.now().plus(FORMS_WITHIN);
+    let until = scene.backend.now().plus(FORMS_WITHIN);
     let mut guide = Guide::new(scene, "operator", scene.key(0));
     let mut refusal = "no node is ready".to_string();
-    while scene.host.now() < until && !scene.book.is_broken() {
+    while scene.backend.now() < until && !scene.book.is_broken() {
         if scene.used().all(|site| site.is_ready()) {
             match create(scene, &mut guide).await {
                 Ok(()) => {
@@ -267,7 +267,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
             }
             guide.turn_to((guide.node() + 1) % scene.plan.nodes);
         }
-        scene.host.sleep(Duration::from_millis(50)).await;
+        scene.backend.sleep(Duration::from_millis(50)).await;
     }
     scene.report(Promise::NodeServes, format!("no cluster with a topic after {FORMS_WITHIN:?}: {refusal}"));
     false

@@ -6,8 +6,8 @@ use super::REPLICAS;
 use super::site::{self, Seen};
 use crate::face::{Answer, Asker};
 use flumen_engine::metadata::{Command, CreateTopic, FEATURE_MOVES, Init, Member, Metadata};
-use flumen_io::Host;
-use flumen_io::mem::{ClusterMachine, MemCluster, MemHost};
+use flumen_io::IoBackend;
+use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicName;
 use flumen_model::{Code, NodeId, ShardId, TopicId, UnixMillis};
@@ -34,15 +34,15 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
     let machines: Vec<_> =
         (0..nodes).map(|number| cluster.machine(&format!("node {}", number + 1), site::ip(number))).collect();
     let shared = cluster.clone();
-    let script = move |host: MemHost| async move {
+    let script = move |backend: MemBackend| async move {
         let (seen, mut handles): (Vec<_>, Vec<_>) = machines.iter().enumerate().map(start).unzip();
         assert!(
             shared.until(PATIENCE, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
             "the nodes do not join"
         );
-        host.sleep(RESTS_AFTER).await;
+        backend.sleep(RESTS_AFTER).await;
         tell(format!("{nodes} nodes have joined"));
-        let mut asker = Asker::at(&host, "scale", site::native(0));
+        let mut asker = Asker::at(&backend, "scale", site::native(0));
         for (name, partitions) in topics(partitions) {
             match asker
                 .insist(ShardId(0), &CreateTopicRequest { name, partitions, settings: Vec::new() }, PATIENCE)
@@ -52,16 +52,16 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
                 _ => {}
             }
         }
-        until_led(&host, &handles, partitions).await;
+        until_led(&backend, &handles, partitions).await;
         tell(format!("{partitions} partitions are led"));
-        count_heartbeats(&host, &handles, "at rest", &tell).await;
+        count_heartbeats(&backend, &handles, "at rest", &tell).await;
         machines[nodes - 1].cut_power();
         handles.pop();
         tell(format!(
             "a machine is dead: all are led again after {:.1?}",
-            until_led(&host, &handles, partitions).await
+            until_led(&backend, &handles, partitions).await
         ));
-        count_heartbeats(&host, &handles, "while it is away", &tell).await;
+        count_heartbeats(&backend, &handles, "while it is away", &tell).await;
     };
     cluster.run(1, script).map(drop)
 }
@@ -82,27 +82,27 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 }
 
 /// The partitions that the nodes lead, and the heartbeats that they have sent.
-async fn look(host: &MemHost, handles: &[Arc<Handle>]) -> (usize, u64) {
+async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
     handles.iter().for_each(|handle| handle.want_reports());
-    host.sleep(LOOK_EVERY).await;
+    backend.sleep(LOOK_EVERY).await;
     let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.standing);
     standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
 }
 
-async fn until_led(host: &MemHost, handles: &[Arc<Handle>], partitions: usize) -> Duration {
-    let began = host.now();
-    while look(host, handles).await.0 < partitions {
-        assert!(host.now().since(began) < PATIENCE, "some partitions get no leader");
+async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: usize) -> Duration {
+    let began = backend.now();
+    while look(backend, handles).await.0 < partitions {
+        assert!(backend.now().since(began) < PATIENCE, "some partitions get no leader");
     }
-    host.now().since(began)
+    backend.now().since(began)
 }
 
-async fn count_heartbeats(host: &MemHost, handles: &[Arc<Handle>], when: &str, tell: &impl Fn(String)) {
-    host.sleep(RESTS_AFTER).await;
-    let (_, before) = look(host, handles).await;
+async fn count_heartbeats(backend: &MemBackend, handles: &[Arc<Handle>], when: &str, tell: &impl Fn(String)) {
+    backend.sleep(RESTS_AFTER).await;
+    let (_, before) = look(backend, handles).await;
     tell("counting for a second".to_owned());
-    host.sleep(Duration::from_secs(1) - LOOK_EVERY).await;
-    let sent = look(host, handles).await.1 - before;
+    backend.sleep(Duration::from_secs(1) - LOOK_EVERY).await;
+    let sent = look(backend, handles).await.1 - before;
     tell(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
 }
 

@@ -8,8 +8,8 @@ use super::{REPLICAS, TOPIC};
 use crate::oracle::{Oracle, PartKey, ProducerKind, Promise, Sent, TopicKey, Wish};
 use crate::payload::{RecordId, value};
 use crate::report::{Stats, Story};
-use flumen_io::Host;
-use flumen_io::mem::{Link, MemCluster, MemHost};
+use flumen_io::IoBackend;
+use flumen_io::mem::{Link, MemBackend, MemCluster};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -71,7 +71,7 @@ pub(super) struct Acked {
 /// A run under way.
 pub(super) struct Scene {
     pub(super) plan: ClusterPlan,
-    pub(super) host: MemHost,
+    pub(super) backend: MemBackend,
     pub(super) cluster: MemCluster,
     pub(super) sites: Vec<Rc<Site>>,
     pub(super) book: Rc<Book>,
@@ -98,18 +98,18 @@ pub(super) struct Scene {
 impl Scene {
     pub(super) fn new(
         plan: ClusterPlan,
-        host: MemHost,
+        backend: MemBackend,
         cluster: MemCluster,
         sites: Vec<Rc<Site>>,
         book: Rc<Book>,
     ) -> Scene {
         let wish = Wish { partitions: plan.partitions, ..Wish::default() };
-        let topic = book.oracle.borrow_mut().topics.asked(TOPIC, wish, host.now().0);
-        let began_at = host.now().0;
+        let topic = book.oracle.borrow_mut().topics.asked(TOPIC, wish, backend.now().0);
+        let began_at = backend.now().0;
         Scene {
             replicated_since: Cell::new((plan.first_nodes() >= REPLICAS).then_some(0)),
             plan,
-            host,
+            backend,
             cluster,
             sites,
             book,
@@ -175,7 +175,7 @@ impl Scene {
         key: PartKey,
         len: usize,
     ) -> (RecordId, Vec<u8>) {
-        let (topic, at) = (self.name_of(key), self.host.now().0);
+        let (topic, at) = (self.name_of(key), self.backend.now().0);
         let mut oracle = self.book.oracle.borrow_mut();
         let id = oracle.ledger.next_id();
         let number = Some(key.number);
@@ -241,7 +241,7 @@ impl Scene {
     }
 
     pub(super) fn say(&self, what: impl FnOnce() -> String) {
-        self.book.story.borrow_mut().say(self.host.now().0 - self.began_at, what);
+        self.book.story.borrow_mut().say(self.backend.now().0 - self.began_at, what);
     }
 
     /// What fills a story without telling much: for whoever wants to hear everything.
@@ -266,18 +266,18 @@ impl Scene {
     /// Waits; false when a promise was broken meanwhile.
     pub(super) async fn wait(&self, time: Duration) -> bool {
         const LOOK_EVERY: Duration = Duration::from_millis(20);
-        let until = self.host.now().plus(time);
-        while self.host.now() < until && !self.book.is_broken() {
-            self.host.sleep(LOOK_EVERY.min(until.since(self.host.now()))).await;
+        let until = self.backend.now().plus(time);
+        while self.backend.now() < until && !self.book.is_broken() {
+            self.backend.sleep(LOOK_EVERY.min(until.since(self.backend.now()))).await;
         }
         !self.book.is_broken()
     }
 
     /// Waits until something holds, at most so long, and as long as no promise is broken.
     pub(super) async fn until(&self, within: Duration, mut is_so: impl FnMut() -> bool) -> bool {
-        let until = self.host.now().plus(within);
+        let until = self.backend.now().plus(within);
         while !is_so() {
-            if self.host.now() >= until || !self.wait(Duration::from_millis(20)).await {
+            if self.backend.now() >= until || !self.wait(Duration::from_millis(20)).await {
                 return false;
             }
         }
@@ -294,7 +294,7 @@ impl Scene {
 
     /// Judges an ack at the moment when it comes.
     pub(super) fn acked(&self, acked: &Acked) {
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         if self.leader.replace(acked.node) != acked.node {
             self.say(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
         }
@@ -329,7 +329,7 @@ impl Scene {
     /// nobody was told, and no journal file is used again so soon.
     fn is_fresh(&self, acked: &Acked) -> bool {
         const REMEMBERED: Duration = Duration::from_secs(5);
-        let is_young = self.host.now().0 - acked.since < REMEMBERED.as_nanos() as u64;
+        let is_young = self.backend.now().0 - acked.since < REMEMBERED.as_nanos() as u64;
         is_young && !self.plan.is_heavy && self.sites.iter().all(|site| site.runs_since(acked.since))
     }
 

@@ -9,7 +9,7 @@ use super::{REPLICAS, TOPIC, site};
 use crate::chance::Chance;
 use crate::face::{Answer, Asker};
 use crate::oracle::Promise;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::{NodeId, ShardId};
 use flumen_wire::{MetadataRequest, OrderRequest, ReplicasRequest, Request};
@@ -263,9 +263,9 @@ impl Architect {
         is_good: impl Fn(&R::Reply) -> bool,
     ) -> Option<R::Reply> {
         let (scene, mut last) = (self.scene.clone(), String::new());
-        let until = scene.host.now().plus(DONE_WITHIN);
-        while scene.host.now() < until {
-            match Asker::at(&scene.host, "architect", site::native(self.any_site()))
+        let until = scene.backend.now().plus(DONE_WITHIN);
+        while scene.backend.now() < until {
+            match Asker::at(&scene.backend, "architect", site::native(self.any_site()))
                 .ask(ShardId(0), request)
                 .await
             {

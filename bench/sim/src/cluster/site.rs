@@ -5,8 +5,8 @@ use super::plan::{ClusterPlan, Slowness};
 use super::scene::Scene;
 use crate::oracle::Promise;
 use crate::run::DATA;
-use flumen_io::Host;
-use flumen_io::mem::{Aim, Chance, ClusterMachine, Faults, MemHost, MemProcess};
+use flumen_io::IoBackend;
+use flumen_io::mem::{Aim, Chance, ClusterMachine, Faults, MemBackend, MemProcess};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
@@ -36,7 +36,7 @@ pub(super) struct Site {
     pub(super) number: usize,
     pub(super) machine: ClusterMachine,
     config: NodeConfig,
-    host: MemHost,
+    backend: MemBackend,
     running: RefCell<Running>,
     /// It is a part of the cluster, or shall become one.
     is_used: Cell<bool>,
@@ -87,8 +87,8 @@ impl Observer for Seen {
 struct Addresses;
 
 impl Names for Addresses {
-    fn find(&self, host: &str, port: u16) -> Option<SocketAddr> {
-        host.parse().ok().map(|ip| SocketAddr::new(ip, port))
+    fn find(&self, backend: &str, port: u16) -> Option<SocketAddr> {
+        backend.parse().ok().map(|ip| SocketAddr::new(ip, port))
     }
 }
 
@@ -168,7 +168,12 @@ fn start(machine: &ClusterMachine, config: &NodeConfig) -> Running {
 
 impl Site {
     /// Starts the node for the first time, unless it is to join later.
-    pub(super) fn new(host: &MemHost, machine: ClusterMachine, number: usize, plan: &ClusterPlan) -> Site {
+    pub(super) fn new(
+        backend: &MemBackend,
+        machine: ClusterMachine,
+        number: usize,
+        plan: &ClusterPlan,
+    ) -> Site {
         let config = planned_config(number, plan);
         let running = RefCell::new(start(&machine, &config));
         let is_used = Cell::new(number < plan.first_nodes());
@@ -180,7 +185,7 @@ impl Site {
             machine,
             config,
             is_used,
-            host: host.clone(),
+            backend: backend.clone(),
             running,
             rests_until: Cell::new(0),
             excused: Cell::new(false),
@@ -189,7 +194,7 @@ impl Site {
             faults: RefCell::default(),
             slowness: plan.slowness,
             silent_since: Cell::new(None),
-            began_at: Cell::new(host.now().0),
+            began_at: Cell::new(backend.now().0),
         }
     }
 
@@ -234,7 +239,7 @@ impl Site {
     }
 
     pub(super) fn set_silent(&self, is_silent: bool) {
-        self.silent_since.set(is_silent.then(|| self.host.now().0));
+        self.silent_since.set(is_silent.then(|| self.backend.now().0));
     }
 
     /// Whether nothing had run there for so long, at some moment, nor has since.
@@ -253,7 +258,7 @@ impl Site {
 
     /// It stays away for so long.
     fn rest(&self, time: Duration) {
-        self.rests_until.set(self.host.now().plus(time).0);
+        self.rests_until.set(self.backend.now().plus(time).0);
     }
 
     pub(super) fn kill(&self, rests: Duration) {
@@ -268,7 +273,7 @@ impl Site {
 
     /// Its disk is lost, and an empty one takes its place.
     pub(super) fn replace_disk(&self, rests: Duration) {
-        self.disk_lost_at.set(Some(self.host.now().0));
+        self.disk_lost_at.set(Some(self.backend.now().0));
         self.rest(rests);
         self.machine.replace_disk();
     }
@@ -325,14 +330,14 @@ impl Site {
                     );
                 }
             }
-            self.host.sleep(STARTS_AGAIN_AFTER).await;
-            while self.host.now().0 < self.rests_until.get() || !self.is_used() {
-                self.host.sleep(Duration::from_millis(10)).await;
+            self.backend.sleep(STARTS_AGAIN_AFTER).await;
+            while self.backend.now().0 < self.rests_until.get() || !self.is_used() {
+                self.backend.sleep(Duration::from_millis(10)).await;
             }
             scene.say(|| format!("node {node} is started again"));
             *self.running.borrow_mut() = start(&self.machine, &self.config);
             self.set_silent(false);
-            self.began_at.set(self.host.now().0);
+            self.began_at.set(self.backend.now().0);
         }
     }
 
@@ -348,7 +353,7 @@ impl Site {
         handle.want_reports();
         let mut reports: Vec<Option<CoreReport>> = vec![None; self.config.shards.into()];
         for _ in 0..BEATS {
-            self.host.sleep(Duration::from_millis(10)).await;
+            self.backend.sleep(Duration::from_millis(10)).await;
             for (core, report) in reports.iter_mut().enumerate() {
                 *report = report.take().or_else(|| handle.take_report(core));
             }

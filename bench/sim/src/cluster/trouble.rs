@@ -4,7 +4,7 @@
 use super::guide::next_leader;
 use super::scene::Scene;
 use super::site::Site;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{Aim, Chance, Link, Pace};
 use std::fmt;
 use std::rc::Rc;
@@ -159,7 +159,7 @@ impl Trouble {
                 let process = site.process();
                 process.pause();
                 site.set_silent(true);
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 process.resume();
                 // Another one may run there by now.
                 site.set_silent(site.process().exit().is_some());
@@ -182,13 +182,13 @@ impl Trouble {
         match self.kind {
             Kind::Isolate => {
                 scene.cluster.isolate(machine);
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 others().for_each(|one| scene.cluster.set_links(machine, one, scene.link()));
                 scene.cluster.set_links(machine, &scene.cluster.outside(), Link::default());
             }
             Kind::Alone => {
                 others().for_each(|one| scene.cluster.set_links(machine, one, Link::CUT));
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 others().for_each(|one| scene.cluster.set_links(machine, one, scene.link()));
             }
             Kind::Starve => {
@@ -198,12 +198,12 @@ impl Trouble {
             }
             Kind::Deaf => {
                 others().for_each(|one| scene.cluster.set_link(one, machine, Link::CUT));
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 others().for_each(|one| scene.cluster.set_link(one, machine, scene.link()));
             }
             Kind::Mute => {
                 others().for_each(|one| scene.cluster.set_link(machine, one, Link::CUT));
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 others().for_each(|one| scene.cluster.set_link(machine, one, scene.link()));
             }
             Kind::Cut | Kind::SlowLink => {
@@ -211,7 +211,7 @@ impl Trouble {
                 let slow = Link { delay: slow, spread: slow, bytes_per_second: 200_000, ..Link::default() };
                 let link = if self.kind == Kind::Cut { Link::CUT } else { slow };
                 scene.cluster.set_links(machine, peer, link);
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 scene.cluster.set_links(machine, peer, scene.link());
             }
             Kind::Reset => scene.cluster.reset_connections(machine, peer),
@@ -221,12 +221,12 @@ impl Trouble {
 
     /// Pauses of 100 to 300 ms: each too short to count as a standstill.
     async fn starve(&self, scene: &Scene, site: &Site) {
-        let (process, until) = (site.process(), scene.host.now().plus(self.lasts));
-        while scene.host.now() < until {
+        let (process, until) = (site.process(), scene.backend.now().plus(self.lasts));
+        while scene.backend.now() < until {
             process.pause();
-            scene.host.sleep(Duration::from_millis(100 + u64::from(self.degree) / 5)).await;
+            scene.backend.sleep(Duration::from_millis(100 + u64::from(self.degree) / 5)).await;
             process.resume();
-            scene.host.sleep(Duration::from_millis(10)).await;
+            scene.backend.sleep(Duration::from_millis(10)).await;
         }
     }
 
@@ -235,7 +235,7 @@ impl Trouble {
         match self.kind {
             Kind::SlowDisk => {
                 site.set_slow(true);
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 site.set_slow(scene.plan.are_slow);
             }
             Kind::Rot => {
@@ -245,12 +245,12 @@ impl Trouble {
                     faults.disk.rot_paths =
                         vec![if self.aim.path == JOURNAL { JOURNAL } else { TOPICS }.to_string()];
                 });
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 site.change_faults(|faults| faults.disk.rot = Pace::default());
             }
             Kind::WallClock => {
                 machine.world().set_wall_clock(self.wall_error_ms(site.number), i64::from(self.degree) * 100);
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 // The first node's stays wrong until all troubles end: retention needs two periods to act on it.
                 if site.number != 0 {
                     machine.world().set_wall_clock(0, 0);
@@ -265,14 +265,14 @@ impl Trouble {
                     faults.cores.late_message = Chance::per_million(20 * self.degree);
                     faults.cores.late_message_most = Duration::from_millis(200);
                 });
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 site.change_faults(|faults| (faults.clock, faults.cores) = Default::default());
             }
             Kind::HangingDisk => machine.world().hang_disk(lasts),
             Kind::FullDisk => {
                 site.excuse(true);
                 machine.world().set_free_space(Some(FREE_BYTES));
-                scene.host.sleep(lasts).await;
+                scene.backend.sleep(lasts).await;
                 machine.world().set_free_space(None);
                 site.excuse(false);
             }

@@ -9,7 +9,7 @@ use super::site::{self, Site};
 use super::{HEALS_WITHIN, REPLICAS, queue};
 use crate::oracle::{Health, Memory, PartKey, Promise, Whole};
 use crate::payload::Reading;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse};
 use flumen_model::TopicId;
@@ -24,7 +24,7 @@ const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
 /// Every producer, and the group, gets acks for something new.
 pub(super) async fn all_are_served(scene: &Rc<Scene>, lines: &[Rc<Progress>]) {
-    let healed_at = scene.host.now().0;
+    let healed_at = scene.backend.now().0;
     let is_served = || lines.iter().all(|line| line.acked_at.get() > healed_at);
     if !scene.until(HEALS_WITHIN, is_served).await {
         let waiting = lines.iter().filter(|line| line.acked_at.get() <= healed_at);
@@ -34,7 +34,7 @@ pub(super) async fn all_are_served(scene: &Rc<Scene>, lines: &[Rc<Progress>]) {
             format!("{HEALS_WITHIN:?} after all troubles {} clients are not served: {why:?}", why.len()),
         );
     }
-    let took = Duration::from_nanos(scene.host.now().0 - healed_at).as_millis() as u64;
+    let took = Duration::from_nanos(scene.backend.now().0 - healed_at).as_millis() as u64;
     scene.book.stats.borrow_mut().most("milliseconds until all were served again", took);
 }
 
@@ -64,7 +64,7 @@ struct Lacking {
 
 /// All nodes have everything and nothing else, and their journals have room again.
 pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
-    let until = scene.host.now().plus(HEALS_WITHIN);
+    let until = scene.backend.now().plus(HEALS_WITHIN);
     let has_new_disk = scene.sites.iter().any(|site| site.has_new_disk());
     // First the others give a new disk its number back, which takes them ten seconds on purpose.
     let until = if has_new_disk { until.plus(HEALS_WITHIN) } else { until };
@@ -78,13 +78,13 @@ pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
         if found.iter().all(|(_, what)| what.is_empty()) || scene.book.is_broken() {
             return;
         }
-        if scene.host.now() >= until {
+        if scene.backend.now() >= until {
             for (promise, what) in found.into_iter().filter(|(_, what)| !what.is_empty()) {
                 scene.report(promise, format!("{HEALS_WITHIN:?} after all troubles {}", what.join(", ")));
             }
             return;
         }
-        scene.host.sleep(Duration::from_millis(200)).await;
+        scene.backend.sleep(Duration::from_millis(200)).await;
     }
 }
 
@@ -201,11 +201,11 @@ fn look_at_memory(scene: &Scene, shard: &ShardReport) {
 pub(super) async fn all_is_there(scene: &Rc<Scene>) {
     let keys: Vec<PartKey> = scene.book.oracle.borrow().topics.live().flat_map(|run| run.keys()).collect();
     for key in keys {
-        let until = scene.host.now().plus(HEALS_WITHIN);
+        let until = scene.backend.now().plus(HEALS_WITHIN);
         let mut guide = Guide::new(scene, "verifier", key);
         guide.turn_to(scene.leader());
         while !read_whole(scene, &mut guide).await && !scene.book.is_broken() {
-            if scene.host.now() >= until {
+            if scene.backend.now() >= until {
                 let words = scene.words(key);
                 scene.report(Promise::Heals, format!("{words} cannot be read after all troubles"));
                 return;

@@ -5,8 +5,8 @@ use super::{NATIVE, moment};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_client::core::connection::{Connection, Event};
 use flumen_io::local::timeout;
-use flumen_io::mem::{MemHost, MemStream};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::mem::{MemBackend, MemStream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Error, GroupId, Kind, ShardId};
 use flumen_wire::{Acks, ProduceReply, Request, decode_reply};
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ struct Broken;
 
 /// Somebody who asks.
 pub struct Asker {
-    host: MemHost,
+    backend: MemBackend,
     name: String,
     links: BTreeMap<ShardId, Link>,
     /// A node of a cluster, which is spoken with in the newest protocol.
@@ -58,13 +58,13 @@ pub struct Asker {
 
 impl Asker {
     /// Somebody who has not asked yet.
-    pub fn new(host: &MemHost, name: &str) -> Asker {
-        Asker { host: host.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
+    pub fn new(backend: &MemBackend, name: &str) -> Asker {
+        Asker { backend: backend.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
     }
 
     /// Somebody who asks one node of a cluster.
-    pub fn at(host: &MemHost, name: &str, node: SocketAddr) -> Asker {
-        Asker { node: Some(node), ..Asker::new(host, name) }
+    pub fn at(backend: &MemBackend, name: &str, node: SocketAddr) -> Asker {
+        Asker { node: Some(node), ..Asker::new(backend, name) }
     }
 
     /// Asks once.
@@ -92,7 +92,7 @@ impl Asker {
         request: &R,
         within: Duration,
     ) -> Answer<R::Reply> {
-        let until = moment(&self.host).plus(within);
+        let until = moment(&self.backend).plus(within);
         loop {
             let answer = self.ask(shard, request).await;
             let passing = match &answer {
@@ -100,10 +100,10 @@ impl Asker {
                 Answer::Refused(error) => matches!(error.kind(), Kind::Retry | Kind::Closed),
                 Answer::Lost => true,
             };
-            if !passing || moment(&self.host) >= until {
+            if !passing || moment(&self.backend) >= until {
                 return answer;
             }
-            self.host.sleep(TRY_AGAIN_AFTER).await;
+            self.backend.sleep(TRY_AGAIN_AFTER).await;
         }
     }
 
@@ -112,21 +112,21 @@ impl Asker {
         shard: ShardId,
         send: impl FnOnce(&mut Connection) -> flumen_model::Result<u32>,
     ) -> Result<Event, Broken> {
-        let host = self.host.clone();
+        let backend = self.backend.clone();
         // A question that is given up leaves nothing behind that could be taken for the next one's answer.
         let mut link = match self.links.remove(&shard) {
             Some(link) => link,
-            None => timeout(&host, ANSWER_WITHIN, self.open(shard)).await.map_err(|_| Broken)??,
+            None => timeout(&backend, ANSWER_WITHIN, self.open(shard)).await.map_err(|_| Broken)??,
         };
         send(&mut link.connection).map_err(|_| Broken)?;
-        let event = timeout(&host, ANSWER_WITHIN, link.event()).await.map_err(|_| Broken)??;
+        let event = timeout(&backend, ANSWER_WITHIN, link.event()).await.map_err(|_| Broken)??;
         self.links.insert(shard, link);
         Ok(event)
     }
 
     async fn open(&self, shard: ShardId) -> Result<Link, Broken> {
         let address = self.node.unwrap_or_else(|| NATIVE.parse().expect("a constant address"));
-        let stream = self.host.connect(address).await.map_err(|_| Broken)?;
+        let stream = self.backend.connect(address).await.map_err(|_| Broken)?;
         let open = if self.node.is_some() { Connection::open_following } else { Connection::open };
         let connection = open(&self.name, Some(shard)).expect("a short name");
         let mut link = Link { stream, connection };

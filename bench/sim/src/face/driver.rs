@@ -5,8 +5,8 @@ use super::{NATIVE, moment, no_nonsense};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_client::core::session::{Engine, SocketId};
 use flumen_io::local::{Notify, select2, timeout};
-use flumen_io::mem::{MemHost, MemStream};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::mem::{MemBackend, MemStream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::{Code, Error, ShardId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +77,7 @@ impl Wire {
 
 /// An engine in one run of the machine.
 pub struct Driver<E: Engine> {
-    host: MemHost,
+    backend: MemBackend,
     held: Held<E>,
     wires: RefCell<BTreeMap<SocketId, Rc<Wire>>>,
     armed: Cell<Option<Duration>>,
@@ -92,16 +92,16 @@ fn gone() -> Error {
 
 impl<E: Engine> Driver<E> {
     /// Takes an engine over. The sockets of an earlier run are lost.
-    pub fn start(host: &MemHost, held: Held<E>) -> Rc<Driver<E>> {
+    pub fn start(backend: &MemBackend, held: Held<E>) -> Rc<Driver<E>> {
         {
             let mut kept = held.lock();
-            let now = moment(host);
+            let now = moment(backend);
             for socket in std::mem::take(&mut kept.sockets) {
                 kept.engine.session().lost(socket, gone(), now);
             }
         }
         let driver = Rc::new(Driver {
-            host: host.clone(),
+            backend: backend.clone(),
             held,
             wires: RefCell::default(),
             armed: Cell::new(None),
@@ -109,20 +109,20 @@ impl<E: Engine> Driver<E> {
             changed: Notify::new(),
             over: Cell::new(false),
         });
-        drop(host.spawn(driver.clone().keep()));
+        drop(backend.spawn(driver.clone().keep()));
         driver
     }
 
     /// Does something to the engine, and then everything that follows from it.
     pub fn act<T>(self: &Rc<Self>, act: impl FnOnce(&mut E, flumen_client::core::moment::Moment) -> T) -> T {
-        let result = act(&mut self.held.lock().engine, moment(&self.host));
+        let result = act(&mut self.held.lock().engine, moment(&self.backend));
         self.go_on();
         result
     }
 
     /// Waits until something has happened to the engine, or a time is over.
     pub async fn news(&self, within: Duration) {
-        let _ = timeout(&self.host, within, self.changed.notified()).await;
+        let _ = timeout(&self.backend, within, self.changed.notified()).await;
     }
 
     /// Drops the sockets and the tasks, as a client that ends. The engine stays as it is.
@@ -137,7 +137,7 @@ impl<E: Engine> Driver<E> {
         if self.over.get() {
             return;
         }
-        let now = moment(&self.host);
+        let now = moment(&self.backend);
         let mut kept = self.held.lock();
         kept.engine.step(now);
         while let Some(socket) = kept.engine.session().next_given_up() {
@@ -150,7 +150,7 @@ impl<E: Engine> Driver<E> {
         }
         while let Some((socket, _)) = kept.engine.session().next_connect(now) {
             kept.sockets.insert(socket);
-            drop(self.host.spawn(self.clone().connection(socket)));
+            drop(self.backend.spawn(self.clone().connection(socket)));
         }
         for (socket, wire) in self.wires.borrow().iter() {
             if kept.engine.session().outgoing(*socket).is_some_and(|out| out.has_remaining()) {
@@ -171,13 +171,13 @@ impl<E: Engine> Driver<E> {
         while !self.over.get() {
             self.armed.set(Some(Duration::ZERO));
             self.go_on();
-            let now = moment(&self.host);
+            let now = moment(&self.backend);
             let deadline = self.held.lock().engine.deadline(now).map(|at| at.0);
             self.armed.set(deadline);
             match deadline {
                 Some(at) => {
                     let wait = at.saturating_sub(now.0).max(SLEEP_MIN);
-                    select2(self.host.sleep(wait), self.keeper.notified()).await;
+                    select2(self.backend.sleep(wait), self.keeper.notified()).await;
                 }
                 None => self.keeper.notified().await,
             }
@@ -188,17 +188,17 @@ impl<E: Engine> Driver<E> {
     async fn connection(self: Rc<Self>, socket: SocketId) {
         let wait = self.held.lock().engine.session().settings().connect_timeout;
         let address = NATIVE.parse().expect("a constant address");
-        let stream = match timeout(&self.host, wait, self.host.connect(address)).await {
+        let stream = match timeout(&self.backend, wait, self.backend.connect(address)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return self.lost(socket, Error::new(Code::Closed, error.to_string())),
             Err(_) => return self.lost(socket, Error::new(Code::Timeout, "no connection in time")),
         };
         let wire = Rc::new(Wire { stream, queued: Notify::new(), over: Cell::new(false) });
-        if self.over.get() || !self.held.lock().engine.session().connected(socket, moment(&self.host)) {
+        if self.over.get() || !self.held.lock().engine.session().connected(socket, moment(&self.backend)) {
             return;
         }
         self.wires.borrow_mut().insert(socket, wire.clone());
-        drop(self.host.spawn(self.clone().write(socket, wire.clone())));
+        drop(self.backend.spawn(self.clone().write(socket, wire.clone())));
         self.go_on();
         self.read(socket, &wire).await;
     }
@@ -224,7 +224,7 @@ impl<E: Engine> Driver<E> {
 
     /// Hands bytes to the engine. False when it has given the socket up.
     fn take(&self, socket: SocketId, mut bytes: &[u8]) -> bool {
-        let now = moment(&self.host);
+        let now = moment(&self.backend);
         let mut kept = self.held.lock();
         let session = kept.engine.session();
         while !bytes.is_empty() {
@@ -278,7 +278,7 @@ impl<E: Engine> Driver<E> {
         {
             let mut kept = self.held.lock();
             kept.sockets.remove(&socket);
-            kept.engine.session().lost(socket, error, moment(&self.host));
+            kept.engine.session().lost(socket, error, moment(&self.backend));
         }
         self.go_on();
     }

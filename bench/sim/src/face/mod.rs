@@ -10,8 +10,8 @@ pub use driver::{Driver, Held, Kept};
 pub use kafka::{Dialect, KAFKA, KafkaAsker};
 
 use flumen_client::core::moment::Moment;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::Error;
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use std::time::Duration;
 pub const NATIVE: &str = "127.0.0.1:9644";
 
 /// The clients' clock: the machine's, which goes on from run to run.
-pub(crate) fn moment(host: &MemHost) -> Moment {
-    Moment(Duration::from_nanos(host.now().0))
+pub(crate) fn moment(backend: &MemBackend) -> Moment {
+    Moment(Duration::from_nanos(backend.now().0))
 }
 
 /// The network loses bytes and changes none: nonsense from a server is a bug of the server's.

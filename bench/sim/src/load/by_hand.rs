@@ -10,8 +10,8 @@ use crate::oracle::{PartKey, ProducerKind, Promise, Sent};
 use crate::payload::{RecordId, value};
 use crate::sim::Shared;
 use bytes::Bytes;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::{Code, ProducerId, ShardId, UnixMillis};
 use flumen_wire::InitProducerRequest;
@@ -56,10 +56,10 @@ impl ByHand {
         ByHand { number, kept: Arc::default() }
     }
 
-    pub(crate) fn start(&self, host: &MemHost, shared: &Shared, life: u64) -> ByHandAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> ByHandAtWork {
         let chance = Chance::of(shared.lock().plan.seed, (life << 8) + u64::from(self.number));
-        let asker = Asker::new(host, "by-hand");
-        ByHandAtWork { own: self.clone(), host: host.clone(), shared: shared.clone(), asker, chance }
+        let asker = Asker::new(backend, "by-hand");
+        ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), asker, chance }
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -78,7 +78,7 @@ impl ByHand {
 /// The producer in one life of its node.
 pub(crate) struct ByHandAtWork {
     own: ByHand,
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     asker: Asker,
     chance: Chance,
@@ -101,7 +101,7 @@ impl ByHandAtWork {
                 }
             }
             let wait = self.chance.skewed(1, 60);
-            self.host.sleep(Duration::from_millis(wait)).await;
+            self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
@@ -127,7 +127,7 @@ impl ByHandAtWork {
         match answer {
             Answer::Got(reply) => {
                 let offset = reply.base_offset.0;
-                let now = self.host.now().0;
+                let now = self.backend.now().0;
                 self.shared.lock().oracle.acked(next.id, &place.topic, place.key.number, Some(offset), now);
                 self.shared.count("records acked by hand", 1);
                 let next_sequence = line.next_sequence + 1;
@@ -171,7 +171,7 @@ impl ByHandAtWork {
         let Some(identity) = self.identity().await else { return };
         let mut line = self.own.line(place.key);
         let sequence = line.next_sequence + 1;
-        let id = one_record(&self.shared, self.host.now().0, place);
+        let id = one_record(&self.shared, self.backend.now().0, place);
         let batch = self.batch(id, identity, sequence);
         match self.asker.produce(place.shard, place.group, batch).await {
             Answer::Got(_) => {
@@ -186,7 +186,7 @@ impl ByHandAtWork {
                 self.own.keep(place.key, line);
             }
         }
-        self.shared.lock().oracle.failed(id, self.host.now().0);
+        self.shared.lock().oracle.failed(id, self.backend.now().0);
     }
 
     async fn identity(&mut self) -> Option<(ProducerId, i16)> {
@@ -209,7 +209,7 @@ impl ByHandAtWork {
             kind: ProducerKind::Idempotent,
             topic: place.topic.clone(),
             number: Some(place.key.number),
-            at: self.host.now().0,
+            at: self.backend.now().0,
             settled_at: None,
             home: None,
         });
@@ -224,7 +224,7 @@ impl ByHandAtWork {
     ) -> Bytes {
         let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is asked for");
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence });
-        let appended = builder.append(UnixMillis(self.host.wall_ms()), None, Some(&value(id, 100)), &[]);
+        let appended = builder.append(UnixMillis(self.backend.wall_ms()), None, Some(&value(id, 100)), &[]);
         appended.expect("a small record fits");
         builder.finish()
     }

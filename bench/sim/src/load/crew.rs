@@ -9,8 +9,8 @@ use super::subscriber::Subscriber;
 use crate::oracle::HEALS_WITHIN;
 use crate::plan::{Client, Plan};
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
@@ -86,12 +86,19 @@ impl Crew {
 
     /// Lets all work until the steps of the life are taken. Returns how many had something left under way.
     /// With `heals` no fault is left at the end, and readers must come to the end of everything.
-    pub async fn work(&self, host: &MemHost, shared: &Shared, life: u64, leave: Leave, heals: bool) -> usize {
+    pub async fn work(
+        &self,
+        backend: &MemBackend,
+        shared: &Shared,
+        life: u64,
+        leave: Leave,
+        heals: bool,
+    ) -> usize {
         let left = Rc::new(Cell::new(0));
         let heals = heals && !shared.lock().plan.has_damage();
         let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
         for producer in &self.producers {
-            let mut at_work = producer.start(host, shared, life);
+            let mut at_work = producer.start(backend, shared, life);
             let left = left.clone();
             tasks.push(Box::pin(async move {
                 at_work.run().await;
@@ -102,7 +109,7 @@ impl Crew {
             }));
         }
         for subscriber in &self.subscribers {
-            let mut at_work = subscriber.start(host, shared, life);
+            let mut at_work = subscriber.start(backend, shared, life);
             tasks.push(Box::pin(async move {
                 at_work.run().await;
                 if leave == Leave::Settled {
@@ -115,7 +122,7 @@ impl Crew {
             }));
         }
         for producer in &self.kafka_producers {
-            let mut at_work = producer.start(host, shared, life);
+            let mut at_work = producer.start(backend, shared, life);
             let left = left.clone();
             tasks.push(Box::pin(async move {
                 at_work.run().await;
@@ -125,7 +132,7 @@ impl Crew {
             }));
         }
         for member in &self.members {
-            let mut at_work = member.start(host, shared, life);
+            let mut at_work = member.start(backend, shared, life);
             tasks.push(Box::pin(async move {
                 at_work.run().await;
                 if heals {
@@ -134,18 +141,18 @@ impl Crew {
             }));
         }
         if self.operator {
-            let mut operator = Operator::new(host, shared, life);
+            let mut operator = Operator::new(backend, shared, life);
             tasks.push(Box::pin(async move { operator.run().await }));
         }
         if self.fetcher {
-            let mut fetcher = Fetcher::new(host, shared, life);
+            let mut fetcher = Fetcher::new(backend, shared, life);
             tasks.push(Box::pin(async move { fetcher.run().await }));
         }
         if let Some(by_hand) = &self.by_hand {
-            let mut at_work = by_hand.start(host, shared, life);
+            let mut at_work = by_hand.start(backend, shared, life);
             tasks.push(Box::pin(async move { at_work.run().await }));
         }
-        let tasks: Vec<_> = tasks.into_iter().map(|task| host.spawn(task)).collect();
+        let tasks: Vec<_> = tasks.into_iter().map(|task| backend.spawn(task)).collect();
         for task in tasks {
             task.await;
         }

@@ -7,8 +7,8 @@ use crate::face::{Answer, Asker};
 use crate::oracle::Promise;
 use crate::payload::{Reading, open};
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Offset, ShardId, UnixMillis};
 use flumen_wire::*;
 use std::time::Duration;
@@ -18,16 +18,21 @@ const BY_HAND: &str = "by-hand";
 
 /// A fetcher in one life of its node.
 pub(crate) struct Fetcher {
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     asker: Asker,
     chance: Chance,
 }
 
 impl Fetcher {
-    pub(crate) fn new(host: &MemHost, shared: &Shared, life: u64) -> Fetcher {
+    pub(crate) fn new(backend: &MemBackend, shared: &Shared, life: u64) -> Fetcher {
         let chance = Chance::of(shared.lock().plan.seed, (life << 8) + 0xfe);
-        Fetcher { host: host.clone(), shared: shared.clone(), asker: Asker::new(host, "fetcher"), chance }
+        Fetcher {
+            backend: backend.clone(),
+            shared: shared.clone(),
+            asker: Asker::new(backend, "fetcher"),
+            chance,
+        }
     }
 
     pub(crate) async fn run(&mut self) {
@@ -40,7 +45,7 @@ impl Fetcher {
                 }
             }
             let wait = self.chance.skewed(1, 60);
-            self.host.sleep(Duration::from_millis(wait)).await;
+            self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
@@ -59,7 +64,7 @@ impl Fetcher {
         match self.asker.ask(place.shard, &request).await {
             Answer::Got(reply) => {
                 let reading = open(&reply.batches);
-                let now = self.host.now().0;
+                let now = self.backend.now().0;
                 let mut sim = self.shared.lock();
                 sim.stats.count("fetches", 1);
                 sim.stats.count("records fetched", reading.records.len() as u64);
@@ -100,7 +105,7 @@ impl Fetcher {
     /// The first batch that has a record of a time or later: it has one, and what lies before it is older. The node
     /// names the record itself.
     async fn seek_by_time(&mut self, place: &Place) {
-        let time = self.host.wall_ms() - self.chance.skewed(1, 60_000) as i64;
+        let time = self.backend.wall_ms() - self.chance.skewed(1, 60_000) as i64;
         let before = self.shared.lock().oracle.topics.part(place.key).end;
         let request = ListOffsetsRequest { group: place.group, of: OffsetOf::Time(UnixMillis(time)) };
         let Answer::Got(reply) = self.asker.ask(place.shard, &request).await else { return };

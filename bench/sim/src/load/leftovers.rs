@@ -5,8 +5,8 @@ use crate::face::{Answer, Asker};
 use crate::oracle::{HEALS_WITHIN, Promise};
 use crate::run::DATA;
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::ShardId;
 use flumen_wire::MetadataRequest;
 use std::collections::BTreeSet;
@@ -14,33 +14,33 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Waits until no shard has files of topics that are gone.
-pub async fn are_deleted(host: &MemHost, shared: &Shared) {
-    let mut asker = Asker::new(host, "sweeper");
+pub async fn are_deleted(backend: &MemBackend, shared: &Shared) {
+    let mut asker = Asker::new(backend, "sweeper");
     let request = MetadataRequest { topics: Vec::new() };
     let Answer::Got(reply) = asker.insist(ShardId(0), &request, HEALS_WITHIN).await else { return };
     let live: BTreeSet<String> = reply.topics.iter().map(|topic| topic.id.to_string()).collect();
     let shards = shared.lock().plan.shards;
-    let until = host.now().plus(HEALS_WITHIN);
+    let until = backend.now().plus(HEALS_WITHIN);
     loop {
-        let left = left_over(host, shards, &live).await;
+        let left = left_over(backend, shards, &live).await;
         if left.is_empty() {
             return shared.count("directories without leftovers", 1);
         }
-        if host.now() >= until {
+        if backend.now() >= until {
             let what = format!("deleted topics still have files after {HEALS_WITHIN:?}: {left:?}");
             return shared.report(Promise::Heals, what);
         }
-        host.sleep(Duration::from_millis(500)).await;
+        backend.sleep(Duration::from_millis(500)).await;
     }
 }
 
-async fn left_over(host: &MemHost, shards: u16, live: &BTreeSet<String>) -> Vec<PathBuf> {
+async fn left_over(backend: &MemBackend, shards: u16, live: &BTreeSet<String>) -> Vec<PathBuf> {
     let mut left = Vec::new();
     for shard in 0..shards {
         let dir = Path::new(DATA).join(format!("shard-{shard:02}"));
         // A shard that never stored a topic has no such directories.
-        left.extend(host.list_dir(&dir.join("trash")).await.unwrap_or_default());
-        let topics = host.list_dir(&dir.join("t")).await.unwrap_or_default();
+        left.extend(backend.list_dir(&dir.join("trash")).await.unwrap_or_default());
+        let topics = backend.list_dir(&dir.join("t")).await.unwrap_or_default();
         let is_live =
             |path: &PathBuf| path.file_name().is_some_and(|id| live.contains(&*id.to_string_lossy()));
         left.extend(topics.into_iter().filter(|path| !is_live(path)));

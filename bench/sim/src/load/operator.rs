@@ -6,8 +6,8 @@ use crate::chance::Chance;
 use crate::face::{Answer, Asker};
 use crate::oracle::{Life, Memory, Promise, TopicKey, Wish};
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, Kind, Offset, ShardId};
 use flumen_wire::*;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const TOPICS_MIN: usize = 2;
 
 /// An operator in one life of the node.
 pub(crate) struct Operator {
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     asker: Asker,
     chance: Chance,
@@ -43,9 +43,14 @@ fn is_certain(error: &Error) -> bool {
 }
 
 impl Operator {
-    pub(crate) fn new(host: &MemHost, shared: &Shared, life: u64) -> Operator {
+    pub(crate) fn new(backend: &MemBackend, shared: &Shared, life: u64) -> Operator {
         let chance = Chance::of(shared.lock().plan.seed, (life << 8) + 0x0b);
-        Operator { host: host.clone(), shared: shared.clone(), asker: Asker::new(host, "operator"), chance }
+        Operator {
+            backend: backend.clone(),
+            shared: shared.clone(),
+            asker: Asker::new(backend, "operator"),
+            chance,
+        }
     }
 
     pub(crate) async fn run(&mut self) {
@@ -62,7 +67,7 @@ impl Operator {
                 _ => {}
             }
             let wait = self.chance.skewed(1, 400);
-            self.host.sleep(Duration::from_millis(wait)).await;
+            self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
@@ -74,7 +79,7 @@ impl Operator {
         if sim.dies_asked && !sim.doomed && soon {
             sim.doomed = true;
             sim.stats.count("nodes killed while they were asked", 1);
-            self.host.kill_after(polls);
+            self.backend.kill_after(polls);
         }
     }
 
@@ -100,7 +105,7 @@ impl Operator {
         if wish.append_time {
             settings.push(("message.timestamp.type", "LogAppendTime"));
         }
-        let key = self.shared.lock().oracle.topics.asked(&name, wish, self.host.now().0);
+        let key = self.shared.lock().oracle.topics.asked(&name, wish, self.backend.now().0);
         let request = CreateTopicRequest {
             name: name.clone(),
             partitions: wish.partitions,
@@ -113,7 +118,7 @@ impl Operator {
             Answer::Got(_) => self.shared.count("topics made", 1),
             Answer::Refused(error) if is_certain(&error) => {
                 self.shared.count(&format!("topics refused: {:?}", error.code), 1);
-                self.shared.lock().oracle.topics.refused(key, self.host.now().0);
+                self.shared.lock().oracle.topics.refused(key, self.backend.now().0);
                 if error.code == Code::TopicExists {
                     let what = format!("topic {name} is there, and was deleted or never made");
                     self.shared.report(Promise::DeletedComesBack, what);
@@ -152,7 +157,7 @@ impl Operator {
         self.doom();
         let answer = self.asker.ask(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
         self.say(|| format!("topic {name} is deleted: {answer:?}"));
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         match answer {
             Answer::Got(_) => {
                 self.shared.count("topics deleted", 1);
@@ -240,15 +245,15 @@ impl Operator {
     }
 
     async fn list(&mut self) {
-        verify::topics(&mut self.asker, &self.shared, self.host.now().0, false).await;
+        verify::topics(&mut self.asker, &self.shared, self.backend.now().0, false).await;
     }
 
     async fn verify_one(&mut self) {
         let Some(place) = some_place(&self.shared, &mut self.chance) else { return };
-        verify::partition(&mut self.asker, &self.host, &self.shared, &place, false).await;
+        verify::partition(&mut self.asker, &self.backend, &self.shared, &place, false).await;
     }
 
     fn say(&self, what: impl FnOnce() -> String) {
-        self.shared.say(self.host.now().0, what);
+        self.shared.say(self.backend.now().0, what);
     }
 }

@@ -10,8 +10,8 @@ use crate::plan::{Client, Plan};
 use crate::sim::{Shared, Sim};
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
 use flumen_client::{ProducerSettings, RecordMetadata};
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::batch::Compression;
 use flumen_model::{Code, PartitionNumber, Result, UnixMillis};
 use flumen_wire::Acks;
@@ -66,12 +66,12 @@ impl Producer {
         Producer { held, number, kind, acks, client }
     }
 
-    pub(crate) fn start(&self, host: &MemHost, shared: &Shared, life: u64) -> ProducerAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> ProducerAtWork {
         let seed = shared.lock().plan.seed;
         ProducerAtWork {
             own: self.clone(),
-            driver: Driver::start(host, self.held.clone()),
-            host: host.clone(),
+            driver: Driver::start(backend, self.held.clone()),
+            backend: backend.clone(),
             shared: shared.clone(),
             chance: Chance::of(seed, (life << 8) + u64::from(self.number)),
         }
@@ -82,7 +82,7 @@ impl Producer {
 pub(crate) struct ProducerAtWork {
     own: Producer,
     driver: Rc<Driver<ProducerEngine>>,
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     chance: Chance,
 }
@@ -94,7 +94,7 @@ impl ProducerAtWork {
                 0 => self.driver.act(|engine, _| engine.flush(FLUSH_TAG)),
                 1 => {
                     let wait = self.chance.skewed(1, 3_000);
-                    self.host.sleep(Duration::from_millis(wait)).await;
+                    self.backend.sleep(Duration::from_millis(wait)).await;
                 }
                 _ => self.burst(),
             }
@@ -107,11 +107,11 @@ impl ProducerAtWork {
 
     /// Waits until every record has its fate.
     pub(crate) async fn finish(&mut self, within: Duration) -> usize {
-        let until = self.host.now().plus(within);
+        let until = self.backend.now().plus(within);
         self.driver.act(|engine, _| engine.flush(FLUSH_TAG));
         loop {
             let flushed = self.take_fates();
-            if flushed || self.shared.is_over() || self.host.now() >= until {
+            if flushed || self.shared.is_over() || self.backend.now() >= until {
                 return usize::from(!flushed);
             }
             self.driver.news(Duration::from_millis(200)).await;
@@ -143,7 +143,7 @@ impl ProducerAtWork {
                 break;
             }
         }
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         self.shared.say(now, || format!("{:?} sends up to {count} records to {topic}", self.own.client));
     }
 
@@ -161,7 +161,7 @@ impl ProducerAtWork {
     }
 
     fn send(&mut self, topic: &str, number: Option<u32>, key: Option<&str>, len: usize) {
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let id = {
             let mut sim = self.shared.lock();
             let id = sim.oracle.ledger.next_id();
@@ -178,7 +178,7 @@ impl ProducerAtWork {
             sim.stats.count("records sent", 1);
             id
         };
-        let (bytes, wall) = (value(id, len), self.host.wall_ms());
+        let (bytes, wall) = (value(id, len), self.backend.wall_ms());
         self.driver.act(|engine, now| {
             let record = RecordRef {
                 topic,
@@ -196,7 +196,7 @@ impl ProducerAtWork {
     fn take_fates(&mut self) -> bool {
         // Everything that has come is looked at first.
         self.driver.act(|_, _| ());
-        self.own.take_fates(&self.shared, self.host.now().0)
+        self.own.take_fates(&self.shared, self.backend.now().0)
     }
 }
 

@@ -11,8 +11,8 @@ use crate::sim::Shared;
 use flumen_client::core::CallId;
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::{OutOfRange, Record, Start, SubscriberSettings};
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Offset, PartitionNumber, UnixMillis};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -63,12 +63,12 @@ impl Subscriber {
         Subscriber { held, desk: Arc::default(), name, number }
     }
 
-    pub(crate) fn start(&self, host: &MemHost, shared: &Shared, life: u64) -> SubscriberAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> SubscriberAtWork {
         let seed = shared.lock().plan.seed;
         let at_work = SubscriberAtWork {
             own: self.clone(),
-            driver: Driver::start(host, self.held.clone()),
-            host: host.clone(),
+            driver: Driver::start(backend, self.held.clone()),
+            backend: backend.clone(),
             shared: shared.clone(),
             chance: Chance::of(seed, (life << 8) + u64::from(self.number)),
         };
@@ -83,7 +83,7 @@ impl Subscriber {
 pub(crate) struct SubscriberAtWork {
     own: Subscriber,
     driver: Rc<Driver<SubscriberEngine>>,
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     chance: Chance,
 }
@@ -98,7 +98,7 @@ impl SubscriberAtWork {
     }
 
     fn begin_reading(&self) {
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let reader = self.shared.lock().oracle.reader_begins(self.own.name.as_deref(), now);
         *self.desk() = Desk { reader: Some(reader), ..Desk::default() };
     }
@@ -111,7 +111,7 @@ impl SubscriberAtWork {
                 3 if self.chance.one_in(1, 4) => self.begin_anew(),
                 4 => {
                     let wait = self.chance.skewed(1, 3_000);
-                    self.host.sleep(Duration::from_millis(wait)).await;
+                    self.backend.sleep(Duration::from_millis(wait)).await;
                 }
                 _ => self.read_some(),
             }
@@ -127,8 +127,8 @@ impl SubscriberAtWork {
 
     /// Waits until no commit is under way.
     pub(crate) async fn finish(&mut self, within: Duration) {
-        let until = self.host.now().plus(within);
-        while self.desk().commit.is_some() && self.host.now() < until && !self.shared.is_over() {
+        let until = self.backend.now().plus(within);
+        while self.desk().commit.is_some() && self.backend.now() < until && !self.shared.is_over() {
             self.driver.news(Duration::from_millis(200)).await;
             self.take_commit();
         }
@@ -136,10 +136,10 @@ impl SubscriberAtWork {
 
     /// Reads on until everything has come that is known to be there: when faults are over, nobody is left behind.
     pub(crate) async fn catch_up(&mut self, within: Duration) {
-        let mut until = self.host.now().plus(within);
+        let mut until = self.backend.now().plus(within);
         let mut behind = self.behind();
         while !behind.is_empty() && !self.shared.is_over() {
-            if self.host.now() >= until {
+            if self.backend.now() >= until {
                 let (key, at, end) = behind[0];
                 let who = self.own.name.as_deref().unwrap_or("the wanderer");
                 let what = format!(
@@ -156,7 +156,7 @@ impl SubscriberAtWork {
             self.driver.news(Duration::from_millis(200)).await;
             let now_behind = self.behind();
             if now_behind != behind {
-                (until, behind) = (self.host.now().plus(within), now_behind);
+                (until, behind) = (self.backend.now().plus(within), now_behind);
             }
         }
     }
@@ -205,7 +205,7 @@ impl SubscriberAtWork {
         self.shared.count("subscribers begun", 1);
         self.driver.stop();
         self.own.held.renew(engine(self.own.name.as_deref(), &mut self.chance));
-        self.driver = Driver::start(&self.host, self.own.held.clone());
+        self.driver = Driver::start(&self.backend, self.own.held.clone());
         self.begin_reading();
     }
 
@@ -232,7 +232,7 @@ impl SubscriberAtWork {
 
     fn got(&self, record: &Record) {
         let reader = self.reader();
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let id = record.value.as_deref().and_then(id_of);
         let mut sim = self.shared.lock();
         sim.stats.count("records delivered", 1);
@@ -248,12 +248,12 @@ impl SubscriberAtWork {
             return;
         }
         let reader = self.reader();
-        let (shared, host, own) = (&self.shared, &self.host, &self.own);
+        let (shared, backend, own) = (&self.shared, &self.backend, &self.own);
         let topics = self.desk().topics.clone();
         let begun = self.driver.act(|engine, now| {
             let positions = engine.positions();
             let call = engine.commit(now).expect("it has a name")?;
-            let at = Asking { shared, own, reader, now: host.now().0 };
+            let at = Asking { shared, own, reader, now: backend.now().0 };
             Some((call, at.ask(&topics, &positions)))
         });
         if begun.is_some() {
@@ -283,7 +283,7 @@ impl SubscriberAtWork {
         }
         let positions = self.driver.act(|engine, _| engine.positions());
         let Some((topic, number, offset)) = self.chance.pick(&positions).cloned() else { return };
-        let (back, wall) = (self.chance.below(offset.0 + 10), self.host.wall_ms());
+        let (back, wall) = (self.chance.below(offset.0 + 10), self.backend.wall_ms());
         let to = match self.chance.below(5) {
             0 => Start::Earliest,
             1 => Start::Latest,
@@ -291,7 +291,7 @@ impl SubscriberAtWork {
             _ => Start::Offset(Offset(back)),
         };
         self.shared.count("seeks", 1);
-        let (now, reader) = (self.host.now().0, self.reader());
+        let (now, reader) = (self.backend.now().0, self.reader());
         self.shared.lock().oracle.reader_seeks(reader, &topic, number.0, now);
         self.driver.act(|engine, now| engine.seek(&topic, PartitionNumber(number.0), to, now).is_ok());
     }

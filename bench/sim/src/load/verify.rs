@@ -7,8 +7,8 @@ use crate::oracle::{Health, Known, Listed, Promise, Whole};
 use crate::payload::{Reading, open};
 use crate::scenario::Fault;
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Error, Offset, ShardId, UnixMillis};
 use flumen_wire::*;
@@ -46,9 +46,9 @@ fn unanswered<T>(what: &str, answer: &Answer<T>) -> Unanswered {
 }
 
 /// Everything. `settled`: nothing that was asked before can be under way.
-pub async fn everything(host: &MemHost, shared: &Shared, settled: bool) -> Result<(), Unanswered> {
-    let mut asker = Asker::new(host, "verifier");
-    if !topics(&mut asker, shared, host.now().0, settled).await {
+pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) -> Result<(), Unanswered> {
+    let mut asker = Asker::new(backend, "verifier");
+    if !topics(&mut asker, shared, backend.now().0, settled).await {
         return Err(Unanswered::new("the topics are not listed".to_string()));
     }
     let mut first = None;
@@ -56,14 +56,14 @@ pub async fn everything(host: &MemHost, shared: &Shared, settled: bool) -> Resul
         if shared.lock().oracle.violation().is_some() {
             return Ok(());
         }
-        let unanswered = partition(&mut asker, host, shared, &place, true).await;
+        let unanswered = partition(&mut asker, backend, shared, &place, true).await;
         first = first.or(unanswered);
     }
     if let Some(unanswered) = first {
         return Err(unanswered);
     }
     positions(&mut asker, shared).await?;
-    committed(&mut asker, host, shared).await
+    committed(&mut asker, backend, shared).await
 }
 
 /// All topics. False when there was no answer.
@@ -82,17 +82,17 @@ pub(super) async fn topics(asker: &mut Asker, shared: &Shared, now: u64, settled
 /// One partition from end to end. Tells what kept it from being read.
 pub(super) async fn partition(
     asker: &mut Asker,
-    host: &MemHost,
+    backend: &MemBackend,
     shared: &Shared,
     place: &Place,
     quiet: bool,
 ) -> Option<Unanswered> {
     for _ in 0..TRIES {
         let known = shared.lock().oracle.topics.part(place.key).known(quiet);
-        match read_whole(asker, host, shared, place, known).await {
+        match read_whole(asker, backend, shared, place, known).await {
             Ok(Some(whole)) => {
                 shared.count("partitions verified", 1);
-                shared.say(host.now().0, || {
+                shared.say(backend.now().0, || {
                     let (start, end) = (whole.log_start, whole.high_watermark);
                     format!("{} has {start} to {end}: {:?}", place.key, whole.health)
                 });
@@ -120,7 +120,7 @@ fn no_damage_without_a_cause(shared: &Shared, place: &Place, whole: &Whole) {
 
 async fn read_whole(
     asker: &mut Asker,
-    host: &MemHost,
+    backend: &MemBackend,
     shared: &Shared,
     place: &Place,
     known: Known,
@@ -154,7 +154,7 @@ async fn read_whole(
             Answer::Got(reply) if reply.batches.is_empty() => break,
             Answer::Got(reply) => {
                 bytes += reply.batches.len() as u64;
-                add(host, shared, place, &mut whole, &reply);
+                add(backend, shared, place, &mut whole, &reply);
             }
             Answer::Refused(error) if error.code == Code::OffsetOutOfRange && moved(&whole) => {
                 return Ok(None);
@@ -172,7 +172,7 @@ async fn read_whole(
     }
     let mut sim = shared.lock();
     if whole.read_to >= high_watermark && !sim.plan.has(Fault::Clock) && !sim.plan.has_damage() {
-        sim.oracle.retained(place.key, log_start, bytes, host.now().0);
+        sim.oracle.retained(place.key, log_start, bytes, backend.now().0);
     }
     drop(sim);
     Ok(Some(whole))
@@ -187,9 +187,9 @@ fn is_final(error: &Error) -> bool {
     !matches!(error.kind(), flumen_model::Kind::Retry | flumen_model::Kind::Closed)
 }
 
-fn add(host: &MemHost, shared: &Shared, place: &Place, whole: &mut Whole, reply: &FetchReply) {
+fn add(backend: &MemBackend, shared: &Shared, place: &Place, whole: &mut Whole, reply: &FetchReply) {
     let mut reading = open(&reply.batches);
-    let now = host.now().0;
+    let now = backend.now().0;
     let mut sim = shared.lock();
     sim.oracle.fetched(place.key, whole.read_to, reply.high_watermark.0, &reading, now);
     whole.read_to = reading.batches.last().map_or(whole.high_watermark, |batch| batch.1);
@@ -210,12 +210,12 @@ async fn kept(asker: &mut Asker, subscription: &str) -> Result<Vec<(u64, u64)>, 
 }
 
 /// Kafka's groups are subscriptions too: whatever face asks, they stand where their members committed.
-async fn committed(asker: &mut Asker, host: &MemHost, shared: &Shared) -> Result<(), Unanswered> {
+async fn committed(asker: &mut Asker, backend: &MemBackend, shared: &Shared) -> Result<(), Unanswered> {
     let names = shared.lock().oracle.groups.names();
     for name in names {
-        let asked_at = host.now().0;
+        let asked_at = backend.now().0;
         let found = kept(asker, &name).await?.into_iter().collect();
-        shared.lock().oracle.all_committed_found(&name, &found, (asked_at, host.now().0));
+        shared.lock().oracle.all_committed_found(&name, &found, (asked_at, backend.now().0));
     }
     Ok(())
 }
@@ -232,23 +232,23 @@ async fn positions(asker: &mut Asker, shared: &Shared) -> Result<(), Unanswered>
 }
 
 /// Asks every partition that is not damaged to take a record.
-pub async fn takes_records(host: &MemHost, shared: &Shared) {
-    let mut asker = Asker::new(host, "healer");
-    let until = host.now().plus(crate::oracle::HEALS_WITHIN);
+pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
+    let mut asker = Asker::new(backend, "healer");
+    let until = backend.now().plus(crate::oracle::HEALS_WITHIN);
     for place in places(shared) {
         if shared.lock().oracle.topics.part(place.key).damaged {
             continue;
         }
         let mut refused = Some("no answer".to_string());
-        while refused.is_some() && host.now() < until {
-            refused = take_one(&mut asker, host, shared, &place).await;
+        while refused.is_some() && backend.now() < until {
+            refused = take_one(&mut asker, backend, shared, &place).await;
             if refused.is_some() {
-                host.sleep(Duration::from_millis(100)).await;
+                backend.sleep(Duration::from_millis(100)).await;
             }
         }
         if refused.is_some() && shared.lock().plan.has_damage() {
             // Somebody may have met the damage only now.
-            partition(&mut asker, host, shared, &place, false).await;
+            partition(&mut asker, backend, shared, &place, false).await;
             if shared.lock().oracle.topics.part(place.key).damaged {
                 continue;
             }
@@ -257,15 +257,15 @@ pub async fn takes_records(host: &MemHost, shared: &Shared) {
     }
 }
 
-async fn take_one(asker: &mut Asker, host: &MemHost, shared: &Shared, place: &Place) -> Option<String> {
-    let id = super::producer::one_record(shared, host.now().0, place);
+async fn take_one(asker: &mut Asker, backend: &MemBackend, shared: &Shared, place: &Place) -> Option<String> {
+    let id = super::producer::one_record(shared, backend.now().0, place);
     let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is asked for");
     let value = crate::payload::value(id, 100);
-    let appended = builder.append(UnixMillis(host.wall_ms()), None, Some(&value), &[]);
+    let appended = builder.append(UnixMillis(backend.wall_ms()), None, Some(&value), &[]);
     appended.expect("a small record fits");
     match asker.produce(place.shard, place.group, builder.finish()).await {
         Answer::Got(reply) => {
-            let (now, offset) = (host.now().0, reply.base_offset.0);
+            let (now, offset) = (backend.now().0, reply.base_offset.0);
             let mut sim = shared.lock();
             sim.stats.count("partitions that took a record at the end", 1);
             sim.oracle.acked(id, &place.topic, place.key.number, Some(offset), now);

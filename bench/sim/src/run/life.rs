@@ -8,8 +8,8 @@ use crate::oracle::{Promise, Recovery};
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use crate::sim::Shared;
-use flumen_io::mem::{Aim, Faults, MemHost, MemMachine, MemWorld, Outcome};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{Aim, Faults, MemBackend, MemMachine, MemWorld, Outcome};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error};
 use flumen_node::simulated::mains;
@@ -123,19 +123,19 @@ pub(super) fn live(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, 
     };
     let seen = Arc::new(Seen::default());
     let handle = Arc::new(Handle::new(plan.cores));
-    let mut all: Vec<Main<MemHost>> =
+    let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
     let (mine, seen_by, crew, bytes_read) = (shared.clone(), seen.clone(), crew.clone(), world.bytes_read());
     let (told, lived) = (handle.clone(), life.clone());
-    all.push(Box::new(move |host| {
+    all.push(Box::new(move |backend| {
         Box::pin(async move {
             let life = lived;
             let at_peace = Rc::new(Cell::new(life.last));
             if life.under_load {
-                drop(host.spawn(end_under_load(host.clone(), mine.clone(), told)));
+                drop(backend.spawn(end_under_load(backend.clone(), mine.clone(), told)));
             }
             let conductor = Conductor { shared: mine, seen: seen_by, crew, life, bytes_read, at_peace };
-            conductor.conduct(&host).await;
+            conductor.conduct(&backend).await;
             handle.stop();
         })
     }));
@@ -193,64 +193,64 @@ struct Conductor {
 }
 
 impl Conductor {
-    async fn conduct(self, host: &MemHost) {
-        self.shared.lock().oracle.groups.node_starts(host.now().0);
-        if !self.is_ready(host).await {
+    async fn conduct(self, backend: &MemBackend) {
+        self.shared.lock().oracle.groups.node_starts(backend.now().0);
+        if !self.is_ready(backend).await {
             return;
         }
-        drop(host.spawn(watch(host.clone(), self.shared.clone(), self.seen.clone())));
-        self.verify(host, true).await;
+        drop(backend.spawn(watch(backend.clone(), self.shared.clone(), self.seen.clone())));
+        self.verify(backend, true).await;
         if self.life.peace {
-            drop(host.spawn(end_faults(host.clone(), self.shared.clone(), self.at_peace.clone())));
+            drop(backend.spawn(end_faults(backend.clone(), self.shared.clone(), self.at_peace.clone())));
         }
         let heals = self.life.last || self.life.peace;
-        let left = self.crew.work(host, &self.shared, self.life.number, self.life.leave, heals).await;
+        let left = self.crew.work(backend, &self.shared, self.life.number, self.life.leave, heals).await;
         if self.at_peace.get() && !self.shared.is_over() {
-            self.heal(host, left).await;
+            self.heal(backend, left).await;
         }
     }
 
     /// All faults are over: everything must heal in time.
-    async fn heal(&self, host: &MemHost, left: usize) {
+    async fn heal(&self, backend: &MemBackend, left: usize) {
         if left > 0 {
             let what =
                 format!("{left} producers still wait for their records' fate when all faults are over");
             self.shared.report(Promise::Heals, what);
         }
-        verify::takes_records(host, &self.shared).await;
+        verify::takes_records(backend, &self.shared).await;
         // What was acked from memory is committed by then.
-        host.sleep(MEMORY_FLUSHED_WITHIN).await;
-        self.verify(host, false).await;
+        backend.sleep(MEMORY_FLUSHED_WITHIN).await;
+        self.verify(backend, false).await;
         let damaged = self.shared.lock().plan.has_damage();
         if self.life.last && !damaged && !self.shared.is_over() {
-            leftovers::are_deleted(host, &self.shared).await;
+            leftovers::are_deleted(backend, &self.shared).await;
         }
     }
 
-    async fn is_ready(&self, host: &MemHost) -> bool {
-        let began = host.now();
+    async fn is_ready(&self, backend: &MemBackend) -> bool {
+        let began = backend.now();
         let until = began.plus(READY_WITHIN);
         while self.seen.ready.get().is_none() {
             if self.seen.failed.get().is_some() {
                 return false;
             }
-            if host.now() >= until {
+            if backend.now() >= until {
                 if self.must_answer() {
                     let what = format!("the node is not ready after {READY_WITHIN:?}");
                     self.shared.report(Promise::NodeServes, what);
                 }
                 return false;
             }
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
-        self.judge_recovery(host, host.now().since(began));
+        self.judge_recovery(backend, backend.now().since(began));
         true
     }
 
-    fn judge_recovery(&self, host: &MemHost, took: Duration) {
-        let bytes_read = host.world().bytes_read() - self.bytes_read;
+    fn judge_recovery(&self, backend: &MemBackend, took: Duration) {
+        let bytes_read = backend.world().bytes_read() - self.bytes_read;
         let mut sim = self.shared.lock();
-        let journal_bytes = journal_bytes(host).max(sim.plan.journal_bytes * u64::from(sim.plan.shards));
+        let journal_bytes = journal_bytes(backend).max(sim.plan.journal_bytes * u64::from(sim.plan.shards));
         let unhindered = sim.plan.is_unhindered() || self.life.last;
         sim.stats.most("percent of the journals read in a recovery", bytes_read * 100 / journal_bytes);
         if unhindered {
@@ -265,12 +265,12 @@ impl Conductor {
         self.at_peace.get() || !disturbs.iter().any(|fault| sim.plan.has(*fault))
     }
 
-    async fn verify(&self, host: &MemHost, settled: bool) {
-        self.shared.say(host.now().0, || "everything is being verified".to_string());
-        let verified = verify::everything(host, &self.shared, settled).await;
+    async fn verify(&self, backend: &MemBackend, settled: bool) {
+        self.shared.say(backend.now().0, || "everything is being verified".to_string());
+        let verified = verify::everything(backend, &self.shared, settled).await;
         if let Err(verify::Unanswered { why, is_damaged }) = verified {
             self.shared.count("verifications without an answer", 1);
-            self.shared.say(host.now().0, || format!("the verification got no answer: {why}"));
+            self.shared.say(backend.now().0, || format!("the verification got no answer: {why}"));
             // What a disk lies about may fail now and then; what has only rotted is served, or called damaged.
             let plan = self.shared.lock().plan.clone();
             let is_excused = plan.has(Fault::Lies) || is_damaged && plan.has_damage();
@@ -282,8 +282,8 @@ impl Conductor {
 }
 
 /// Bytes of all files of the journals: they grow when a node dies again and again before it can free one.
-fn journal_bytes(host: &MemHost) -> u64 {
-    let files = host.world().files();
+fn journal_bytes(backend: &MemBackend) -> u64 {
+    let files = backend.world().files();
     files
         .iter()
         .filter(|(path, _)| path.components().any(|part| part.as_os_str() == "journal"))
@@ -292,42 +292,42 @@ fn journal_bytes(host: &MemHost) -> u64 {
 }
 
 /// Waits until half of the life's steps are taken.
-async fn half_time(host: &MemHost, shared: &Shared) {
+async fn half_time(backend: &MemBackend, shared: &Shared) {
     let half = shared.steps_left() / 2;
     while shared.steps_left() > half && !shared.is_over() {
-        host.sleep(Duration::from_millis(20)).await;
+        backend.sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Tells the node to end in the middle of everything. The clients go on until it is gone.
-async fn end_under_load(host: MemHost, shared: Shared, handle: Arc<Handle>) {
-    half_time(&host, &shared).await;
-    shared.say(host.now().0, || "the node is told to end".to_string());
+async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>) {
+    half_time(&backend, &shared).await;
+    shared.say(backend.now().0, || "the node is told to end".to_string());
     shared.count("nodes that were told to end under load", 1);
     handle.stop();
-    host.sleep(ENDS_WITHIN).await;
+    backend.sleep(ENDS_WITHIN).await;
     shared.end_life();
 }
 
 /// Ends all faults in the middle of a life.
-async fn end_faults(host: MemHost, shared: Shared, at_peace: Rc<Cell<bool>>) {
-    half_time(&host, &shared).await;
-    shared.say(host.now().0, || "all faults end".to_string());
+async fn end_faults(backend: MemBackend, shared: Shared, at_peace: Rc<Cell<bool>>) {
+    half_time(&backend, &shared).await;
+    shared.say(backend.now().0, || "all faults end".to_string());
     shared.count("lives whose faults ended in the middle", 1);
-    host.world().set_faults(Faults::default());
+    backend.world().set_faults(Faults::default());
     at_peace.set(true);
 }
 
 /// Ends the life when the node fails, and keeps the time for whoever looks at it afterwards.
-async fn watch(host: MemHost, shared: Shared, seen: Arc<Seen>) {
+async fn watch(backend: MemBackend, shared: Shared, seen: Arc<Seen>) {
     loop {
-        let now = host.now().0;
+        let now = backend.now().0;
         seen.gone_at.store(now, Ordering::Relaxed);
         match seen.failed.get() {
             Some(_) => shared.end_life(),
             None => seen.at.store(now, Ordering::Relaxed),
         }
-        host.sleep(Duration::from_millis(100)).await;
+        backend.sleep(Duration::from_millis(100)).await;
     }
 }
 

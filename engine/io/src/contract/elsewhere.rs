@@ -22,8 +22,8 @@ fn files_hold_on(mount: &str) {
         command.args(["--mount", "--propagation", "private", "sh", "-c", &format!("{mount} && {then}")]);
         command.env("DISK", place.path().join("disk")).env("IMAGE", place.path().join("image"));
         command.arg(std::env::current_exe().unwrap());
-        for host in ["on_ring", "on_plain", "on_glommio"] {
-            command.args([format!("contract::{host}::files"), format!("contract::{host}::names::a")]);
+        for backend in ["on_ring", "on_plain", "on_glommio"] {
+            command.args([format!("contract::{backend}::files"), format!("contract::{backend}::names::a")]);
         }
         command.stdin(Stdio::null()).output()
     };
@@ -87,7 +87,7 @@ fn a_ring_that_may_be_made_but_not_entered_is_refused_before_a_core_starts() {
 #[test]
 #[ignore = "the test above runs it, under its filter"]
 fn child_without_entry() {
-    for refusal in [crate::ring_host::preflight().err(), crate::glommio_host::preflight().err()] {
+    for refusal in [crate::ring_backend::preflight().err(), crate::glommio_backend::preflight().err()] {
         assert!(refusal.unwrap().contains("io_uring_enter"));
     }
     assert!(crate::io_uring_refusal().is_some());

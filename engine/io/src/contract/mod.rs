@@ -14,7 +14,7 @@ mod on_mem;
 mod on_plain;
 mod on_ring;
 
-use crate::{Host, Machine};
+use crate::{IoBackend, Machine};
 use std::future::{Future, poll_fn};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -32,29 +32,29 @@ pub(crate) struct Stage<M> {
 
 impl<M: Machine> Stage<M> {
     /// Runs one main on each core, to the end.
-    pub(crate) fn run(self, mains: Vec<Main<M::Host>>) {
+    pub(crate) fn run(self, mains: Vec<Main<M::Backend>>) {
         self.machine.run(mains).unwrap();
         drop(self.keep);
     }
 
     /// Runs on a machine of one core.
-    pub(crate) fn one_core<F>(self, main: impl FnOnce(M::Host, PathBuf) -> F + Send + 'static)
+    pub(crate) fn one_core<F>(self, main: impl FnOnce(M::Backend, PathBuf) -> F + Send + 'static)
     where
         F: Future<Output = ()> + 'static,
     {
         let dir = self.dir.clone();
-        self.run(vec![main_of(move |host| main(host, dir))]);
+        self.run(vec![main_of(move |backend| main(backend, dir))]);
     }
 }
 
-pub(crate) type Main<H> = Box<dyn FnOnce(H) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+pub(crate) type Main<B> = Box<dyn FnOnce(B) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// One core's main, boxed so that different cores can do different things.
-pub(crate) fn main_of<H, F>(main: impl FnOnce(H) -> F + Send + 'static) -> Main<H>
+pub(crate) fn main_of<B, F>(main: impl FnOnce(B) -> F + Send + 'static) -> Main<B>
 where
     F: Future<Output = ()> + 'static,
 {
-    Box::new(move |host| Box::pin(main(host)))
+    Box::new(move |backend| Box::pin(main(backend)))
 }
 
 /// Polls once and drops: a wait that somebody gives up at the worst moment.
@@ -68,11 +68,11 @@ pub(crate) async fn poll_once_and_drop(future: impl Future) {
 }
 
 /// Waits until `done`, by yielding; fails when it never happens.
-pub(crate) async fn eventually<H: Host>(host: &H, what: &str, done: impl Fn() -> bool) {
-    let start = host.now();
+pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl Fn() -> bool) {
+    let start = backend.now();
     while !done() {
-        assert!(host.now().since(start) < Duration::from_secs(20), "never happened: {what}");
-        host.sleep(Duration::from_millis(1)).await;
+        assert!(backend.now().since(start) < Duration::from_secs(20), "never happened: {what}");
+        backend.sleep(Duration::from_millis(1)).await;
     }
 }
 

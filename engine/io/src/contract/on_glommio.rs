@@ -1,7 +1,7 @@
 //! The contract on the real machine.
 
 use super::{Stage, whole_contract};
-use crate::glommio_host::{DsyncMethod, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
+use crate::glommio_backend::{DsyncMethod, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
 use std::time::Duration;
 
 /// Cores that spin and use `O_DSYNC`, then cores that park and flush.

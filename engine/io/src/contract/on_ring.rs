@@ -2,7 +2,7 @@
 
 use super::{Stage, whole_contract};
 use crate::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
-use crate::ring_host::RingMachine;
+use crate::ring_backend::RingMachine;
 use std::time::Duration;
 
 /// Cores that spin and write with `RWF_DSYNC`, then cores that park and flush.

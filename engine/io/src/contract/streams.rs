@@ -2,7 +2,7 @@
 
 use super::{Stage, eventually, poll_once_and_drop};
 use crate::local::{join2, timeout};
-use crate::{Host, Listener, Machine, Read, Stream};
+use crate::{IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use std::cell::Cell;
 use std::io;
@@ -17,9 +17,9 @@ const SLICES: usize = 64;
 const SLICE_BYTES: usize = 256 * 1024;
 
 /// Two ends of one connection.
-pub(crate) async fn connected<H: Host>(host: &H) -> (H::Stream, H::Stream) {
-    let listener = host.listen(LOCALHOST).await.unwrap();
-    let (client, server) = join2(host.connect(listener.local_addr()), listener.accept()).await;
+pub(crate) async fn connected<B: IoBackend>(backend: &B) -> (B::Stream, B::Stream) {
+    let listener = backend.listen(LOCALHOST).await.unwrap();
+    let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
     (client.unwrap(), server.unwrap())
 }
 
@@ -55,8 +55,8 @@ fn pattern(len: usize) -> Bytes {
 }
 
 pub(crate) fn bytes_arrive_in_order<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         let sent = pattern(100_000);
         let mut slices = Vec::new();
         let mut rest = sent.clone();
@@ -74,16 +74,16 @@ pub(crate) fn bytes_arrive_in_order<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         let slice = pattern(SLICE_BYTES);
         let written = Rc::new(Cell::new(false));
         let (slices, flag) = (vec![slice.clone(); SLICES], Rc::clone(&written));
-        let writer = host.spawn(async move {
+        let writer = backend.spawn(async move {
             client.write(slices).await.0.unwrap();
             flag.set(true);
         });
-        host.sleep(Duration::from_millis(50)).await;
+        backend.sleep(Duration::from_millis(50)).await;
         assert!(!written.get(), "{} bytes went into thin air", SLICES * SLICE_BYTES);
         let mut buf = BytesMut::with_capacity(64 * 1024);
         let mut position = 0;
@@ -109,8 +109,8 @@ pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn each_direction_ends_by_itself<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         send(&client, b"question").await.unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         assert_eq!(read_exactly(&server, 8).await, b"question");
@@ -124,11 +124,11 @@ pub(crate) fn each_direction_ends_by_itself<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         let sent = pattern(20_000);
-        let (task, bytes) = (host.clone(), sent.clone());
-        let writer = host.spawn(async move {
+        let (task, bytes) = (backend.clone(), sent.clone());
+        let writer = backend.spawn(async move {
             for part in bytes.chunks(100) {
                 send(&client, part).await.unwrap();
                 task.sleep(Duration::from_micros(100)).await;
@@ -138,7 +138,7 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(stage: Stage<M>) {
         let mut got = BytesMut::new();
         while got.len() < sent.len() {
             let read = server.read(BytesMut::with_capacity(256));
-            if let Ok((read, part)) = timeout(&host, Duration::from_micros(60), read).await {
+            if let Ok((read, part)) = timeout(&backend, Duration::from_micros(60), read).await {
                 assert!(matches!(read.unwrap(), Read::Bytes(_)));
                 got.extend_from_slice(&part);
             }
@@ -149,10 +149,10 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn a_reset_ends_a_write<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         let slices = vec![pattern(SLICE_BYTES); SLICES];
-        let writer = host.spawn(async move { client.write(slices).await.0 });
+        let writer = backend.spawn(async move { client.write(slices).await.0 });
         read_exactly(&server, 1000).await;
         drop(server);
         assert!(writer.await.is_err(), "nobody will ever read this");
@@ -160,41 +160,41 @@ pub(crate) fn a_reset_ends_a_write<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn shutdown_wakes_a_waiting_read<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, _server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, _server) = connected(&backend).await;
         let client = Rc::new(client);
         let reading = Rc::clone(&client);
-        let reader = host.spawn(async move { is_at_end(&*reading).await });
-        host.sleep(Duration::from_millis(5)).await;
+        let reader = backend.spawn(async move { is_at_end(&*reading).await });
+        backend.sleep(Duration::from_millis(5)).await;
         client.shutdown(Shutdown::Both).unwrap();
-        assert!(timeout(&host, Duration::from_secs(10), reader).await.unwrap());
+        assert!(timeout(&backend, Duration::from_secs(10), reader).await.unwrap());
     });
 }
 
 pub(crate) fn shutdown_wakes_a_waiting_write<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, _server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, _server) = connected(&backend).await;
         let client = Rc::new(client);
         let writing = Rc::clone(&client);
         let slices = vec![pattern(SLICE_BYTES); SLICES];
-        let writer = host.spawn(async move { writing.write(slices).await.0 });
-        host.sleep(Duration::from_millis(20)).await;
+        let writer = backend.spawn(async move { writing.write(slices).await.0 });
+        backend.sleep(Duration::from_millis(20)).await;
         client.shutdown(Shutdown::Both).unwrap();
-        assert!(timeout(&host, Duration::from_secs(10), writer).await.unwrap().is_err());
+        assert!(timeout(&backend, Duration::from_secs(10), writer).await.unwrap().is_err());
     });
 }
 
 pub(crate) fn both_directions_run_at_once<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         let bytes = pattern(2_000_000);
         let ends = [client, server].map(Rc::new);
         let mut tasks = Vec::new();
         for end in &ends {
             let (reading, writing, sent) = (Rc::clone(end), Rc::clone(end), bytes.clone());
             let len = bytes.len();
-            let writer = host.spawn(async move { writing.write(vec![sent]).await.0.unwrap() });
-            let reader = host.spawn(async move {
+            let writer = backend.spawn(async move { writing.write(vec![sent]).await.0.unwrap() });
+            let reader = backend.spawn(async move {
                 let mut got = BytesMut::with_capacity(len + 1);
                 while got.len() < len {
                     let (read, back) = reading.read(got).await;
@@ -213,8 +213,8 @@ pub(crate) fn both_directions_run_at_once<M: Machine>(stage: Stage<M>) {
 }
 
 pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|host, _| async move {
-        let (client, server) = connected(&host).await;
+    stage.one_core(|backend, _| async move {
+        let (client, server) = connected(&backend).await;
         poll_once_and_drop(client.write(vec![pattern(SLICE_BYTES); SLICES])).await;
         assert!(send(&client, b"half a frame may lie before this").await.is_err());
         let ended = Cell::new(false);
@@ -225,6 +225,6 @@ pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(stage: Stage<M>) {
             buf = back;
             ended.set(!matches!(read, Ok(Read::Bytes(_))));
         }
-        eventually(&host, "the end", || ended.get()).await;
+        eventually(&backend, "the end", || ended.get()).await;
     });
 }

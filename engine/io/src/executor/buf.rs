@@ -2,7 +2,7 @@
 //! it. Always initialised: with zeros, or with what was in it before.
 
 use crate::real::pool::Pool;
-use crate::seam::Buf;
+use crate::traits::Buf;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;

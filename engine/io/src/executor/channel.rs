@@ -3,7 +3,7 @@
 
 use crate::check::OnDrop;
 use crate::local::Notify;
-use crate::seam::{Receiver, Sender, TrySend};
+use crate::traits::{Receiver, Sender, TrySend};
 use atomic_waker::AtomicWaker;
 use crossbeam_queue::ArrayQueue;
 use std::future::poll_fn;

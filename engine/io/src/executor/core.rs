@@ -16,7 +16,7 @@ use super::timers::{self, Timers};
 use super::wake::{self, Door};
 use crate::check::OnDrop;
 use crate::real::senses::mono;
-use crate::seam::Mono;
+use crate::traits::Mono;
 use async_task::Task;
 use pin_project_lite::pin_project;
 use slab::Slab;

@@ -7,7 +7,7 @@ use super::transfer::Transfer;
 use crate::check;
 use crate::real::cores::DsyncMethod;
 use crate::real::{blocking, filesystem};
-use crate::seam::{Access, Buf, Durability, File};
+use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;

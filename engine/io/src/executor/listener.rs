@@ -8,7 +8,7 @@ use crate::check;
 use crate::local::{Either, Notify, select2};
 use crate::real::senses::mono;
 use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_of_one_connection};
-use crate::seam::Listener;
+use crate::traits::Listener;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;

@@ -1,9 +1,9 @@
 //! From a configuration to cores at work, whatever they stand on.
 
+use super::backend::CoreBackend;
 use super::core::Core;
-use super::host::CoreHost;
 use crate::real::cores::{self, DsyncMethod, Gate};
-use crate::seam;
+use crate::traits;
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -27,30 +27,30 @@ pub struct CoreConfig {
 pub(crate) fn run<M, F>(
     config: CoreConfig,
     mains: Vec<M>,
-    make: fn(seam::Core, &CoreConfig) -> io::Result<Rc<Core>>,
+    make: fn(traits::Core, &CoreConfig) -> io::Result<Rc<Core>>,
 ) -> io::Result<()>
 where
-    M: FnOnce(CoreHost) -> F + Send + 'static,
+    M: FnOnce(CoreBackend) -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
     cores::run_all(mains, move |core, gate, main| run_core(core, &config, make, gate, main))
 }
 
 fn run_core<M, F>(
-    core: seam::Core,
+    core: traits::Core,
     config: &CoreConfig,
-    make: fn(seam::Core, &CoreConfig) -> io::Result<Rc<Core>>,
+    make: fn(traits::Core, &CoreConfig) -> io::Result<Rc<Core>>,
     gate: &Gate,
     main: M,
 ) -> io::Result<()>
 where
-    M: FnOnce(CoreHost) -> F,
+    M: FnOnce(CoreBackend) -> F,
     F: Future<Output = ()> + 'static,
 {
     let came_up = make(core, config)
         .map_err(|e| io::Error::new(e.kind(), format!("core {} did not start: {e}", core.0)));
     let Some(running) = gate.pass(came_up)? else { return Ok(()) };
-    let host = CoreHost::new(Rc::clone(&running), core, config);
-    running.run(main(host));
+    let backend = CoreBackend::new(Rc::clone(&running), core, config);
+    running.run(main(backend));
     Ok(())
 }

@@ -4,12 +4,12 @@
 //!
 //! Read it in this order: `core` (the loop, tasks, timers), `reactor` (what differs), then what is built on them.
 
+mod backend;
 mod buf;
 mod channel;
 mod core;
 mod file;
 mod helper;
-mod host;
 mod listener;
 mod machine;
 mod reactor;
@@ -22,10 +22,10 @@ mod transfer;
 mod wake;
 
 pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+pub use backend::CoreBackend;
 pub use buf::CoreBuf;
 pub use channel::{CoreReceiver, CoreRxHalf, CoreSender, CoreTxHalf};
 pub use file::CoreFile;
-pub use host::CoreHost;
 pub use listener::CoreListener;
 pub use machine::CoreConfig;
 pub use stream::{CoreParts, CoreStream};

@@ -3,9 +3,9 @@
 
 use super::core::Core;
 use super::transfer::Transfer;
-use crate::plain_host::{self, Poller};
+use crate::plain_backend::{self, Poller};
 use crate::real::{blocking, filesystem};
-use crate::ring_host::{self, Ring};
+use crate::ring_backend::{self, Ring};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -79,8 +79,8 @@ impl Reactor {
     /// What one socket is waited for with.
     pub(super) fn interest(&self) -> Interest {
         match self {
-            Reactor::Ring(ring) => Interest::Ring(ring_host::Interest::new(ring)),
-            Reactor::Plain(poller) => Interest::Plain(plain_host::Interest::new(poller)),
+            Reactor::Ring(ring) => Interest::Ring(ring_backend::Interest::new(ring)),
+            Reactor::Plain(poller) => Interest::Plain(plain_backend::Interest::new(poller)),
         }
     }
 }
@@ -96,8 +96,8 @@ pub(crate) enum Direction {
 
 /// What one socket is waited for with. Each direction has one waiter at a time; a dropped wait loses nothing.
 pub(super) enum Interest {
-    Ring(ring_host::Interest),
-    Plain(plain_host::Interest),
+    Ring(ring_backend::Interest),
+    Plain(plain_backend::Interest),
 }
 
 impl Interest {
@@ -137,9 +137,9 @@ impl Core {
             // Without flags the kernel needs no worker on this CPU: only the flush behind it does.
             Reactor::Ring(ring) => ring.write(transfer, flags, is_hurried && flags != 0).await,
             Reactor::Plain(poller) if is_hurried => {
-                poller.hurried(move || plain_host::write(transfer, flags)).await
+                poller.hurried(move || plain_backend::write(transfer, flags)).await
             }
-            Reactor::Plain(_) => self.helper.call(move || plain_host::write(transfer, flags)).await,
+            Reactor::Plain(_) => self.helper.call(move || plain_backend::write(transfer, flags)).await,
         }
     }
 
@@ -147,7 +147,7 @@ impl Core {
     pub(super) async fn read(&self, transfer: Transfer, is_idle: bool) -> (io::Result<usize>, Transfer) {
         match &self.reactor {
             Reactor::Ring(ring) => ring.read(transfer, is_idle).await,
-            Reactor::Plain(_) => self.helper.call(move || plain_host::read(transfer)).await,
+            Reactor::Plain(_) => self.helper.call(move || plain_backend::read(transfer)).await,
         }
     }
 

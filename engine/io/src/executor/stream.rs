@@ -5,7 +5,7 @@ use super::core::Core;
 use super::reactor::{Direction, Interest};
 use crate::check;
 use crate::real::socket;
-use crate::seam::{Read, Stream};
+use crate::traits::{Read, Stream};
 use bytes::{Bytes, BytesMut};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::cell::Cell;

@@ -1,12 +1,12 @@
 //! What the executor owes beyond the contract, on each reactor: refusals before any core starts, writes that end with
 //! their core, signals that disturb nothing, descriptors as they must be and none left behind.
 
-use super::{CoreConfig, CoreHost, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+use super::{CoreBackend, CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
 use crate::contract::eventually;
 use crate::local::join2;
-use crate::plain_host::PlainMachine;
-use crate::ring_host::RingMachine;
-use crate::{Access, Buf, Durability, File, Host, Listener, Machine, Stream};
+use crate::plain_backend::PlainMachine;
+use crate::ring_backend::RingMachine;
+use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, Stream};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
 use std::io::ErrorKind;
@@ -26,14 +26,14 @@ fn config() -> CoreConfig {
 fn run_between<F: Future<Output = ()> + 'static>(
     config: &CoreConfig,
     before: fn(&Path),
-    main: fn(CoreHost, PathBuf) -> F,
+    main: fn(CoreBackend, PathBuf) -> F,
     after: fn(&Path),
 ) {
     for is_ring in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         before(dir.path());
         let (path, config) = (dir.path().to_owned(), config.clone());
-        let mains = vec![move |host| main(host, path)];
+        let mains = vec![move |backend| main(backend, path)];
         let ran =
             if is_ring { RingMachine::new(config).run(mains) } else { PlainMachine::new(config).run(mains) };
         ran.unwrap();
@@ -42,11 +42,11 @@ fn run_between<F: Future<Output = ()> + 'static>(
 }
 
 /// Runs a main on each reactor.
-fn run<F: Future<Output = ()> + 'static>(main: fn(CoreHost, PathBuf) -> F) {
+fn run<F: Future<Output = ()> + 'static>(main: fn(CoreBackend, PathBuf) -> F) {
     run_between(&config(), |_| {}, main, |_| {});
 }
 
-async fn never_runs(_: CoreHost) {
+async fn never_runs(_: CoreBackend) {
     unreachable!("no main starts on a machine that is refused");
 }
 
@@ -66,19 +66,19 @@ fn a_wrong_configuration_is_refused_before_any_core_starts() {
 
 #[test]
 fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
-    let main = |host: CoreHost, dir: PathBuf| async move {
-        let opened = host.open(&dir.join("f"), Access::DURABLE).await.unwrap();
+    let main = |backend: CoreBackend, dir: PathBuf| async move {
+        let opened = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
         for block in 0..32 {
-            let mut buf = host.buf(BLOCK_BYTES);
+            let mut buf = backend.buf(BLOCK_BYTES);
             buf.bytes_mut().fill(7);
             let durability = if block % 2 == 0 { Durability::Durable } else { Durability::Unhurried };
             let write = opened.write_at(buf, block * BLOCK_BYTES as u64, durability);
             crate::contract::poll_once_and_drop(write).await;
         }
         // Waits for ever, with a listener in hand.
-        let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-        drop(host.spawn(async move { drop(listener.accept().await) }));
-        host.yield_now().await;
+        let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        drop(backend.spawn(async move { drop(listener.accept().await) }));
+        backend.yield_now().await;
     };
     run_between(
         &config(),
@@ -95,23 +95,23 @@ fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
 #[test]
 fn a_machine_that_reads_only_changes_nothing() {
     let before = |dir: &Path| std::fs::write(dir.join("f"), [7; BLOCK_BYTES]).unwrap();
-    let main = |host: CoreHost, dir: PathBuf| async move {
+    let main = |backend: CoreBackend, dir: PathBuf| async move {
         let path = dir.join("f");
-        let file = host.open(&path, Access::DURABLE).await.unwrap();
+        let file = backend.open(&path, Access::DURABLE).await.unwrap();
         assert_eq!(file.read_at(0, BLOCK_BYTES).await.unwrap()[..], [7; BLOCK_BYTES]);
         file.sync_data().await.unwrap();
-        host.sync_dir(&dir).await.unwrap();
-        let (written, _) = file.write_at(host.buf(BLOCK_BYTES), 0, Durability::Volatile).await;
+        backend.sync_dir(&dir).await.unwrap();
+        let (written, _) = file.write_at(backend.buf(BLOCK_BYTES), 0, Durability::Volatile).await;
         assert_eq!(written.unwrap_err().kind(), ErrorKind::PermissionDenied);
         assert_eq!(file.truncate(0).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
         assert_eq!(file.allocate(0, 1).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
-        let missing = host.open(&dir.join("new"), Access::WRITE).await;
+        let missing = backend.open(&dir.join("new"), Access::WRITE).await;
         assert_eq!(missing.err().unwrap().kind(), ErrorKind::NotFound);
         let refused = [
-            host.create_dir_all(&dir.join("d")).await,
-            host.rename(&path, &dir.join("g")).await,
-            host.remove_file(&path).await,
-            host.remove_dir(&dir).await,
+            backend.create_dir_all(&dir.join("d")).await,
+            backend.rename(&path, &dir.join("g")).await,
+            backend.remove_file(&path).await,
+            backend.remove_dir(&dir).await,
         ];
         for refused in refused {
             assert_eq!(refused.unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
@@ -130,8 +130,8 @@ fn signals_disturb_no_operation() {
     extern "C" fn nothing(_: libc::c_int) {}
     // SAFETY: the handler does nothing, which is allowed at any moment.
     unsafe { libc::signal(libc::SIGUSR1, nothing as *const () as libc::sighandler_t) };
-    run(|host, dir| async move {
-        let file = host.open(&dir.join("f"), Access::DURABLE).await.unwrap();
+    run(|backend, dir| async move {
+        let file = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
         let over = Arc::new(AtomicBool::new(false));
         // SAFETY: takes no pointers.
         let (core, seen) = (unsafe { libc::pthread_self() }, Arc::clone(&over));
@@ -142,13 +142,13 @@ fn signals_disturb_no_operation() {
                 std::thread::sleep(Duration::from_micros(20));
             }
         });
-        let mut buf = host.buf(BLOCK_BYTES);
+        let mut buf = backend.buf(BLOCK_BYTES);
         for block in 0..200 {
             let position = block * BLOCK_BYTES as u64;
             let (written, back) = file.write_at(buf, position, Durability::Durable).await;
             written.unwrap();
             buf = back;
-            host.sleep(Duration::from_micros(100)).await;
+            backend.sleep(Duration::from_micros(100)).await;
         }
         over.store(true, Ordering::Relaxed);
         sender.join().unwrap();
@@ -167,10 +167,10 @@ fn what_a_short_write_left_out_is_tried_again() {
         limit.rlim_cur = FILE_BYTES_MAX;
         assert_eq!(libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit), 0);
     }
-    run(|host, dir| async move {
-        let file = host.open(&dir.join("f"), Access::DURABLE).await.unwrap();
+    run(|backend, dir| async move {
+        let file = backend.open(&dir.join("f"), Access::DURABLE).await.unwrap();
         let position = FILE_BYTES_MAX - BLOCK_BYTES as u64;
-        let mut buf = host.buf(2 * BLOCK_BYTES);
+        let mut buf = backend.buf(2 * BLOCK_BYTES);
         buf.bytes_mut().fill(7);
         // The first block still fits, and the kernel says so; only the second one is refused.
         let (written, _) = file.write_at(buf, position, Durability::Volatile).await;
@@ -198,10 +198,10 @@ fn flags(fd: RawFd) -> Option<libc::c_int> {
 
 #[test]
 fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
-    run(|host, _| async move {
-        let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let (client, server) = join2(host.connect(listener.local_addr()), listener.accept()).await;
-        let server = host.adopt(server.unwrap().detach()).unwrap();
+    run(|backend, _| async move {
+        let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
+        let server = backend.adopt(server.unwrap().detach()).unwrap();
         for stream in [client.unwrap(), server] {
             assert!(flags(stream.fd()).unwrap() & libc::O_CLOEXEC != 0);
             // SAFETY: the descriptor is open; the borrowed socket is never closed.
@@ -213,12 +213,12 @@ fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
 
 #[test]
 fn abandoned_opens_close_what_they_opened() {
-    run(|host, dir| async move {
+    run(|backend, dir| async move {
         let path = dir.join("f");
-        drop(host.open(&path, Access::WRITE).await.unwrap());
+        drop(backend.open(&path, Access::WRITE).await.unwrap());
         for _ in 0..50 {
-            crate::contract::poll_once_and_drop(host.open(&path, Access::READ)).await;
+            crate::contract::poll_once_and_drop(backend.open(&path, Access::READ)).await;
         }
-        eventually(&host, "no descriptor is left", || flags_of(&path).is_empty()).await;
+        eventually(&backend, "no descriptor is left", || flags_of(&path).is_empty()).await;
     });
 }

@@ -1,6 +1,6 @@
 //! Timers of one core, by due time. Knows no clock: the loop says what time it is.
 
-use crate::seam::Mono;
+use crate::traits::Mono;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::task::Waker;

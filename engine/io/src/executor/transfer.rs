@@ -2,7 +2,7 @@
 //! with them, whoever still waits.
 
 use super::buf::CoreBuf;
-use crate::seam::Buf;
+use crate::traits::Buf;
 use std::fs::File;
 use std::sync::Arc;
 

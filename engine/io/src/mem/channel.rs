@@ -3,7 +3,7 @@
 
 use super::fate::Fault;
 use super::process::Process;
-use crate::seam::{Receiver, Sender, TrySend};
+use crate::traits::{Receiver, Sender, TrySend};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;

@@ -30,8 +30,8 @@ impl MemWorld {
 
 #[cfg(test)]
 mod tests {
-    use crate::mem::{MemHost, MemMachine, MemWorld};
-    use crate::{Access, Host, Machine};
+    use crate::mem::{MemBackend, MemMachine, MemWorld};
+    use crate::{Access, IoBackend, Machine};
     use std::io;
     use std::path::Path;
 
@@ -42,17 +42,17 @@ mod tests {
     #[test]
     fn without_a_descriptor_nothing_is_opened_listed_or_flushed_and_all_else_goes_on() {
         let world = MemWorld::new();
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let (root, new) = (Path::new("/"), Path::new("/new"));
-            let held = host.open(Path::new("/held"), Access::WRITE).await.unwrap();
-            host.world().set_descriptors_max(1);
-            assert!(is_refused(host.open(new, Access::WRITE).await));
-            assert!(is_refused(host.list_dir(root).await) && is_refused(host.sync_dir(root).await));
-            assert!(host.path_kind(new).await.is_err(), "nothing was made");
-            host.rename(Path::new("/held"), new).await.unwrap();
+            let held = backend.open(Path::new("/held"), Access::WRITE).await.unwrap();
+            backend.world().set_descriptors_max(1);
+            assert!(is_refused(backend.open(new, Access::WRITE).await));
+            assert!(is_refused(backend.list_dir(root).await) && is_refused(backend.sync_dir(root).await));
+            assert!(backend.path_kind(new).await.is_err(), "nothing was made");
+            backend.rename(Path::new("/held"), new).await.unwrap();
             drop(held);
-            assert_eq!(host.world().descriptors(), 0);
-            host.open(new, Access::READ).await.unwrap();
+            assert_eq!(backend.world().descriptors(), 0);
+            backend.open(new, Access::READ).await.unwrap();
         };
         MemMachine::new(world, 1).run(vec![main]).unwrap();
     }

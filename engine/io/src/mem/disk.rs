@@ -7,7 +7,7 @@ use super::fate::{Fate, Fault};
 use super::names::{Inode, Node, Tree};
 use super::process::ProcessId;
 use super::rng::Rng;
-use crate::seam::{Access, PathKind, Space};
+use crate::traits::{Access, PathKind, Space};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;

@@ -1,12 +1,12 @@
 //! Files and buffers of the simulated host. Checks what the seam demands of a direct file, as strictly as a
 //! real device would.
 
+use super::backend::{FLUSH_NANOS, MemBackend};
 use super::disk_faults::Target;
-use super::host::{FLUSH_NANOS, MemHost};
 use super::names::Inode;
 use super::trace::What;
 use crate::check;
-use crate::seam::{Access, Buf, Durability, File};
+use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use std::future::Future;
 use std::io;
@@ -37,14 +37,14 @@ impl Buf for MemBuf {
 }
 
 struct Open {
-    host: MemHost,
+    backend: MemBackend,
     inode: Inode,
     access: Access,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.host.disk().close(self.inode, self.host.0.process.id);
+        self.backend.disk().close(self.inode, self.backend.0.process.id);
     }
 }
 
@@ -53,8 +53,8 @@ impl Drop for Open {
 pub struct MemFile(Rc<Open>);
 
 impl MemFile {
-    pub(super) fn new(host: MemHost, inode: Inode, access: Access) -> MemFile {
-        MemFile(Rc::new(Open { host, inode, access }))
+    pub(super) fn new(backend: MemBackend, inode: Inode, access: Access) -> MemFile {
+        MemFile(Rc::new(Open { backend, inode, access }))
     }
 
     fn begin_write(
@@ -67,16 +67,16 @@ impl MemFile {
             return Err((e, buf));
         }
         let durable = durability.is_durable();
-        let host = &self.0.host;
-        host.0.process.trace.event(What::Write, self.0.inode, position);
-        host.0.process.trace.bytes(What::Write, &buf.0);
-        host.changes(Target::File(self.0.inode));
+        let backend = &self.0.backend;
+        backend.0.process.trace.event(What::Write, self.0.inode, position);
+        backend.0.process.trace.bytes(What::Write, &buf.0);
+        backend.changes(Target::File(self.0.inode));
         let len = buf.0.len();
-        let id = host.disk().begin_write(self.0.inode, position, buf.0, durable, host.0.process.id);
+        let id = backend.disk().begin_write(self.0.inode, position, buf.0, durable, backend.0.process.id);
         // The descriptor stays open until the operation is done, whoever still waits for it.
         let open = Rc::clone(&self.0);
         let nanos = if durable { DURABLE_WRITE_NANOS } else { WRITE_NANOS };
-        Ok(host.disk_op(Target::File(self.0.inode), nanos, len, move |disk| {
+        Ok(backend.disk_op(Target::File(self.0.inode), nanos, len, move |disk| {
             let (result, bytes) = disk.finish_write(id);
             (open, (result, MemBuf(bytes)))
         }))
@@ -107,10 +107,10 @@ impl File for MemFile {
         async move {
             check::read(position, len)?;
             let inode = open.inode;
-            open.host.0.process.trace.event(What::Read, inode, position);
+            open.backend.0.process.trace.event(What::Read, inode, position);
             let held = Rc::clone(&open);
             let read = move |disk: &mut super::disk::Disk| (held, disk.read(inode, position, len));
-            let (_, bytes) = open.host.disk_op(Target::File(inode), READ_NANOS, len, read).await;
+            let (_, bytes) = open.backend.disk_op(Target::File(inode), READ_NANOS, len, read).await;
             bytes.map(Bytes::from)
         }
     }
@@ -118,19 +118,19 @@ impl File for MemFile {
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let open = Rc::clone(&self.0);
         async move {
-            open.host.0.process.trace.event(What::Sync, open.inode, 0);
-            open.host.changes(Target::File(open.inode));
-            let flush = open.host.disk().begin_flush(open.inode, open.host.0.process.id);
+            open.backend.0.process.trace.event(What::Sync, open.inode, 0);
+            open.backend.changes(Target::File(open.inode));
+            let flush = open.backend.disk().begin_flush(open.inode, open.backend.0.process.id);
             let held = Rc::clone(&open);
             let finish = move |disk: &mut super::disk::Disk| (held, disk.finish_flush(flush));
-            open.host.disk_op(Target::File(open.inode), FLUSH_NANOS, 0, finish).await.1
+            open.backend.disk_op(Target::File(open.inode), FLUSH_NANOS, 0, finish).await.1
         }
     }
 
     fn drop_cache(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let open = Rc::clone(&self.0);
         async move {
-            open.host.disk().content(open.inode).drop_cache();
+            open.backend.disk().content(open.inode).drop_cache();
             Ok(())
         }
     }
@@ -141,7 +141,7 @@ impl File for MemFile {
             check::writable(open.access)?;
             let (inode, held) = (open.inode, Rc::clone(&open));
             let allocate = move |disk: &mut super::disk::Disk| (held, disk.allocate(inode, position, len));
-            open.host.disk_op(Target::File(inode), META_NANOS, 0, allocate).await.1
+            open.backend.disk_op(Target::File(inode), META_NANOS, 0, allocate).await.1
         }
     }
 
@@ -151,12 +151,12 @@ impl File for MemFile {
             check::writable(open.access)?;
             let (inode, held) = (open.inode, Rc::clone(&open));
             let truncate = move |disk: &mut super::disk::Disk| (held, disk.truncate(inode, len));
-            open.host.disk_op(Target::File(inode), META_NANOS, 0, truncate).await;
+            open.backend.disk_op(Target::File(inode), META_NANOS, 0, truncate).await;
             Ok(())
         }
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.host.disk().size(self.0.inode))
+        Ok(self.0.backend.disk().size(self.0.inode))
     }
 }

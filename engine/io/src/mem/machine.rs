@@ -1,14 +1,14 @@
 //! The simulated machine: several cores on one thread, run by a seed over a [`MemWorld`].
 
 use super::aim::Aim;
+use super::backend::MemBackend;
 use super::channel::{MemRxHalf, MemTxHalf, channel};
 use super::exec::{Bounds, Exec, Outcome};
-use super::host::MemHost;
 use super::process::Process;
 use super::rng::Rng;
 use super::trace::Trace;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
-use crate::seam::{Core, Machine};
+use crate::traits::{Core, Machine};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl MemMachine {
 }
 
 impl Machine for MemMachine {
-    type Host = MemHost;
+    type Backend = MemBackend;
 
     fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (MemTxHalf<T>, MemRxHalf<T>) {
         channel(capacity)
@@ -68,7 +68,7 @@ impl Machine for MemMachine {
     /// on a deadlock, naming the tasks that wait, and on a used up budget.
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
-        M: FnOnce(MemHost) -> F + Send + 'static,
+        M: FnOnce(MemBackend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
         let start = self.world.0.clock.get();
@@ -99,13 +99,13 @@ impl Machine for MemMachine {
 /// Gives each core of a process its main.
 pub(super) fn add_mains<M, F>(process: &Rc<Process>, world: &MemWorld, mains: Vec<M>)
 where
-    M: FnOnce(MemHost) -> F + 'static,
+    M: FnOnce(MemBackend) -> F + 'static,
     F: Future<Output = ()> + 'static,
 {
     for (core, main) in mains.into_iter().enumerate() {
-        let host = MemHost::new(Rc::clone(process), world.clone(), Core(core));
+        let backend = MemBackend::new(Rc::clone(process), world.clone(), Core(core));
         // A main is called on its own core, as on a real machine.
-        process.add_main(core, async move { main(host).await });
+        process.add_main(core, async move { main(backend).await });
     }
 }
 

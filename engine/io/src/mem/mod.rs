@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod aim;
+mod backend;
 mod channel;
 mod clock;
 mod cluster;
@@ -21,7 +22,6 @@ mod fate;
 mod fault_tests;
 mod faults;
 mod file;
-mod host;
 mod machine;
 mod names;
 mod net;
@@ -39,6 +39,7 @@ mod wait;
 mod world;
 
 pub use aim::Aim;
+pub use backend::MemBackend;
 pub use channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 pub use cluster::{ClusterMachine, Link, MemCluster, MemProcess};
 pub use disk::DiskOp;
@@ -46,7 +47,6 @@ pub use exec::Outcome;
 pub use fate::{DamageHook, FaultCounts};
 pub use faults::{Chance, ClockFaults, CoreFaults, Damage, DiskFaults, Faults, FileChance, NetFaults, Pace};
 pub use file::{MemBuf, MemFile};
-pub use host::MemHost;
 pub use machine::MemMachine;
 pub use process::Exit;
 pub use stream::{MemListener, MemParts, MemStream};

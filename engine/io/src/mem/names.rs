@@ -3,7 +3,7 @@
 //! whole, by its own chance. Knows inode numbers, not contents.
 
 use super::rng::Rng;
-use crate::seam::PathKind;
+use crate::traits::PathKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::io;

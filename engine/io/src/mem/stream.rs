@@ -1,11 +1,11 @@
 //! Listeners and streams of the simulated host.
 
-use super::host::MemHost;
+use super::backend::MemBackend;
 use super::pipe::{End, Sent};
 use super::process::Process;
 use super::trace::What;
 use crate::local::LocalQueue;
-use crate::seam::{Listener, Read, Stream};
+use crate::traits::{Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -15,14 +15,14 @@ use std::rc::Rc;
 
 /// A listening socket of the simulated host.
 pub struct MemListener {
-    host: MemHost,
+    backend: MemBackend,
     address: SocketAddr,
     queue: LocalQueue<End>,
 }
 
 impl MemListener {
-    pub(super) fn new(host: MemHost, address: SocketAddr, queue: LocalQueue<End>) -> MemListener {
-        MemListener { host, address, queue }
+    pub(super) fn new(backend: MemBackend, address: SocketAddr, queue: LocalQueue<End>) -> MemListener {
+        MemListener { backend, address, queue }
     }
 }
 
@@ -31,7 +31,7 @@ impl Listener for MemListener {
 
     async fn accept(&self) -> io::Result<MemStream> {
         match self.queue.pop().await {
-            Some(end) => Ok(MemStream::new(self.host.clone(), end)),
+            Some(end) => Ok(MemStream::new(self.backend.clone(), end)),
             None => Err(crate::check::listener_closed()),
         }
     }
@@ -44,7 +44,7 @@ impl Listener for MemListener {
         if self.queue.is_closed() {
             return;
         }
-        let unaccepted = self.host.net().unlisten(self.address);
+        let unaccepted = self.backend.net().unlisten(self.address);
         drop(unaccepted);
     }
 }
@@ -60,19 +60,19 @@ pub struct MemParts(pub(super) End);
 
 /// A connected stream of the simulated host.
 pub struct MemStream {
-    host: MemHost,
+    backend: MemBackend,
     end: End,
     reading: Cell<bool>,
     writing: Cell<bool>,
 }
 
 impl MemStream {
-    pub(super) fn new(host: MemHost, end: End) -> MemStream {
-        MemStream { host, end, reading: Cell::new(false), writing: Cell::new(false) }
+    pub(super) fn new(backend: MemBackend, end: End) -> MemStream {
+        MemStream { backend, end, reading: Cell::new(false), writing: Cell::new(false) }
     }
 
     fn process(&self) -> &Rc<Process> {
-        &self.host.0.process
+        &self.backend.0.process
     }
 
     /// Writes a line of the story about this connection, if anybody wants one.
@@ -87,7 +87,7 @@ impl MemStream {
             while !rest.is_empty() {
                 let now = self.process().now().0;
                 let sent: Sent =
-                    poll_fn(|cx| self.end.poll_send(&mut self.host.net(), now, &rest, cx)).await?;
+                    poll_fn(|cx| self.end.poll_send(&mut self.backend.net(), now, &rest, cx)).await?;
                 self.process().trace.bytes(What::Send, &rest[..sent.bytes]);
                 self.tell(|| format!("sends {} bytes", sent.bytes));
                 if let Some(arrives) = sent.arrives {
@@ -109,7 +109,7 @@ impl Stream for MemStream {
         let _only = crate::check::Only::one(&self.reading, "two reads at once on one stream");
         let received = poll_fn(|cx| {
             let now = self.process().now().0;
-            self.end.poll_receive(&mut self.host.net(), now, &mut buf, cx)
+            self.end.poll_receive(&mut self.backend.net(), now, &mut buf, cx)
         })
         .await;
         self.tell(|| match &received {

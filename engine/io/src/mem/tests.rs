@@ -1,9 +1,9 @@
 //! Tests of the simulated machine itself: the same seed runs the same, kills and crashes lose what they may
 //! and nothing else, faults come where they were asked for.
 
-use super::{Aim, DiskOp, MemHost, MemMachine, MemWorld, Outcome};
+use super::{Aim, DiskOp, MemBackend, MemMachine, MemWorld, Outcome};
 use crate::local::join2;
-use crate::{Access, Buf, Durability, File, Host, Listener, Machine, PathKind, Read, Stream};
+use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, PathKind, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::{Future, pending};
@@ -17,13 +17,13 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 fn run<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     MemMachine::new(world.clone(), seed).run(vec![main]).unwrap();
 }
 
-async fn write(host: &MemHost, file: &super::MemFile, block: u64, byte: u8, how: Durability) {
-    let mut buf = host.buf(BLOCK_BYTES);
+async fn write(backend: &MemBackend, file: &super::MemFile, block: u64, byte: u8, how: Durability) {
+    let mut buf = backend.buf(BLOCK_BYTES);
     buf.bytes_mut().fill(byte);
     file.write_at(buf, block * BLOCK, how).await.0.unwrap();
 }
@@ -31,13 +31,13 @@ async fn write(host: &MemHost, file: &super::MemFile, block: u64, byte: u8, how:
 /// A bit of everything, on two cores.
 fn busy_trace(seed: u64) -> u64 {
     let world = MemWorld::new();
-    let main = |host: MemHost| async move {
-        let path = format!("/f{}", host.core().0);
-        let file = host.open(Path::new(&path), Access::DURABLE).await.unwrap();
-        let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let (client, server) = join2(host.connect(listener.local_addr()), listener.accept()).await;
+    let main = |backend: MemBackend| async move {
+        let path = format!("/f{}", backend.core().0);
+        let file = backend.open(Path::new(&path), Access::DURABLE).await.unwrap();
+        let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
         let (client, server) = (client.unwrap(), server.unwrap());
-        let echo = host.spawn(async move {
+        let echo = backend.spawn(async move {
             let mut buf = BytesMut::with_capacity(64);
             while let (Ok(Read::Bytes(_)), back) = server.read(buf).await {
                 server.write(vec![back.freeze()]).await.0.unwrap();
@@ -45,7 +45,7 @@ fn busy_trace(seed: u64) -> u64 {
             }
         });
         for n in 0..20u8 {
-            write(&host, &file, u64::from(n), host.entropy() as u8, Durability::Durable).await;
+            write(&backend, &file, u64::from(n), backend.entropy() as u8, Durability::Durable).await;
             client.write(vec![Bytes::copy_from_slice(&[n; 50])]).await.0.unwrap();
             client.read(BytesMut::with_capacity(64)).await.0.unwrap();
         }
@@ -70,11 +70,11 @@ fn what_was_acked_durable_survives_a_kill_at_any_poll_and_a_power_loss() {
     for polls in 1..200 {
         let (world, acked) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
         let told = Arc::clone(&acked);
-        let main = move |host: MemHost| async move {
-            let file = host.open(Path::new("/log"), Access::DURABLE).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
+        let main = move |backend: MemBackend| async move {
+            let file = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
             for n in 0..40 {
-                write(&host, &file, n, n as u8 + 1, Durability::Durable).await;
+                write(&backend, &file, n, n as u8 + 1, Durability::Durable).await;
                 told.store(n + 1, Ordering::Relaxed);
             }
         };
@@ -100,11 +100,11 @@ fn a_crash_keeps_or_loses_each_volatile_sector_by_itself() {
     let (mut kept, mut lost) = (0, 0);
     for seed in 0..50 {
         let world = MemWorld::new();
-        run(&world, seed, |host| async move {
-            let file = host.open(Path::new("/f"), Access::DURABLE).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
-            write(&host, &file, 0, 1, Durability::Durable).await;
-            write(&host, &file, 0, 2, Durability::Volatile).await;
+        run(&world, seed, |backend| async move {
+            let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            write(&backend, &file, 0, 1, Durability::Durable).await;
+            write(&backend, &file, 0, 2, Durability::Volatile).await;
         });
         assert!(world.read_file("/f").unwrap().iter().all(|b| *b == 2), "a killed process loses nothing");
         world.crash(seed);
@@ -120,13 +120,13 @@ fn a_crash_keeps_or_loses_each_volatile_sector_by_itself() {
 fn a_new_file_is_sure_only_after_its_directory_was_synced() {
     let survives = |seed, sync: bool| {
         let world = MemWorld::new();
-        run(&world, seed, move |host| async move {
-            host.create_dir_all(Path::new("/d")).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
-            let file = host.open(Path::new("/d/f"), Access::DURABLE).await.unwrap();
-            write(&host, &file, 0, 1, Durability::Durable).await;
+        run(&world, seed, move |backend| async move {
+            backend.create_dir_all(Path::new("/d")).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            let file = backend.open(Path::new("/d/f"), Access::DURABLE).await.unwrap();
+            write(&backend, &file, 0, 1, Durability::Durable).await;
             if sync {
-                host.sync_dir(Path::new("/d")).await.unwrap();
+                backend.sync_dir(Path::new("/d")).await.unwrap();
             }
         });
         world.crash(seed);
@@ -142,10 +142,10 @@ fn a_rename_is_kept_or_lost_as_a_whole() {
     let mut moved = 0;
     for seed in 0..40 {
         let world = MemWorld::new();
-        run(&world, seed, |host| async move {
-            host.open(Path::new("/old"), Access::WRITE).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
-            host.rename(Path::new("/old"), Path::new("/new")).await.unwrap();
+        run(&world, seed, |backend| async move {
+            backend.open(Path::new("/old"), Access::WRITE).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            backend.rename(Path::new("/old"), Path::new("/new")).await.unwrap();
         });
         world.crash(seed);
         let (old, new) = (world.read_file("/old").is_ok(), world.read_file("/new").is_ok());
@@ -159,16 +159,16 @@ fn a_rename_is_kept_or_lost_as_a_whole() {
 fn a_synced_rename_is_not_undone_by_an_older_change_of_the_same_name() {
     for seed in 0..20 {
         let world = MemWorld::new();
-        run(&world, seed, |host| async move {
+        run(&world, seed, |backend| async move {
             for dir in ["/a", "/b"] {
-                host.create_dir_all(Path::new(dir)).await.unwrap();
+                backend.create_dir_all(Path::new(dir)).await.unwrap();
             }
-            host.sync_dir(Path::new("/")).await.unwrap();
-            let file = host.open(Path::new("/a/f"), Access::DURABLE).await.unwrap();
-            write(&host, &file, 0, 1, Durability::Durable).await;
-            host.open(Path::new("/b/g"), Access::WRITE).await.unwrap();
-            host.rename(Path::new("/a/f"), Path::new("/b/g")).await.unwrap();
-            host.sync_dir(Path::new("/a")).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            let file = backend.open(Path::new("/a/f"), Access::DURABLE).await.unwrap();
+            write(&backend, &file, 0, 1, Durability::Durable).await;
+            backend.open(Path::new("/b/g"), Access::WRITE).await.unwrap();
+            backend.rename(Path::new("/a/f"), Path::new("/b/g")).await.unwrap();
+            backend.sync_dir(Path::new("/a")).await.unwrap();
         });
         world.crash(seed);
         assert_eq!(world.read_file("/b/g").unwrap(), vec![1; BLOCK_BYTES]);
@@ -181,7 +181,7 @@ fn the_seed_decides_who_runs_first() {
         let (world, first) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
         let main = |n| {
             let first = Arc::clone(&first);
-            move |_: MemHost| async move {
+            move |_: MemBackend| async move {
                 let _ = first.compare_exchange(0, n, Ordering::Relaxed, Ordering::Relaxed);
             }
         };
@@ -197,14 +197,14 @@ fn a_flush_covers_what_was_complete_before_it_and_not_what_was_in_flight() {
     let mut lost = 0;
     for seed in 0..40 {
         let world = MemWorld::new();
-        run(&world, seed, |host| async move {
-            let file = host.open(Path::new("/f"), Access::DURABLE).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
-            write(&host, &file, 0, 1, Durability::Volatile).await;
+        run(&world, seed, |backend| async move {
+            let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            write(&backend, &file, 0, 1, Durability::Volatile).await;
             let flying = file.clone();
-            let task = host.clone();
+            let task = backend.clone();
             let in_flight =
-                host.spawn(async move { write(&task, &flying, 1, 2, Durability::Volatile).await });
+                backend.spawn(async move { write(&task, &flying, 1, 2, Durability::Volatile).await });
             join2(file.sync_data(), in_flight).await.0.unwrap();
         });
         world.crash(seed);
@@ -219,18 +219,18 @@ fn a_flush_covers_what_was_complete_before_it_and_not_what_was_in_flight() {
 fn a_full_disk_refuses_and_freeing_helps() {
     let world = MemWorld::new();
     world.set_space_limit(Some(4 * BLOCK));
-    run(&world, 1, |host| async move {
-        let space = host.space(Path::new("/")).await.unwrap();
+    run(&world, 1, |backend| async move {
+        let space = backend.space(Path::new("/")).await.unwrap();
         assert_eq!((space.free, space.total), (4 * BLOCK, 4 * BLOCK));
-        let file = host.open(Path::new("/a"), Access::WRITE).await.unwrap();
+        let file = backend.open(Path::new("/a"), Access::WRITE).await.unwrap();
         file.allocate(0, 3 * BLOCK).await.unwrap();
-        let other = host.open(Path::new("/b"), Access::WRITE).await.unwrap();
-        write(&host, &other, 0, 1, Durability::Volatile).await;
-        let (full, buf) = other.write_at(host.buf(BLOCK_BYTES), BLOCK, Durability::Volatile).await;
+        let other = backend.open(Path::new("/b"), Access::WRITE).await.unwrap();
+        write(&backend, &other, 0, 1, Durability::Volatile).await;
+        let (full, buf) = other.write_at(backend.buf(BLOCK_BYTES), BLOCK, Durability::Volatile).await;
         assert_eq!(full.unwrap_err().raw_os_error(), Some(libc::ENOSPC));
-        write(&host, &file, 2, 1, Durability::Volatile).await;
-        host.remove_file(Path::new("/a")).await.unwrap();
-        assert_eq!(host.space(Path::new("/")).await.unwrap().free, 0, "still open");
+        write(&backend, &file, 2, 1, Durability::Volatile).await;
+        backend.remove_file(Path::new("/a")).await.unwrap();
+        assert_eq!(backend.space(Path::new("/")).await.unwrap().free, 0, "still open");
         drop(file);
         other.write_at(buf, BLOCK, Durability::Volatile).await.0.unwrap();
     });
@@ -243,12 +243,12 @@ fn faults_hit_the_next_operation_on_the_named_file_once() {
     world.fail_next(DiskOp::Write, "journal");
     world.fail_next(DiskOp::Sync, "journal");
     world.fail_next(DiskOp::Read, "journal");
-    run(&world, 3, |host| async move {
-        let other = host.open(Path::new("/other"), Access::DURABLE).await.unwrap();
-        let file = host.open(Path::new("/journal-0"), Access::DURABLE).await.unwrap();
-        host.sync_dir(Path::new("/")).await.unwrap();
-        write(&host, &other, 0, 1, Durability::Durable).await;
-        let (failed, buf) = file.write_at(host.buf(BLOCK_BYTES), 0, Durability::Durable).await;
+    run(&world, 3, |backend| async move {
+        let other = backend.open(Path::new("/other"), Access::DURABLE).await.unwrap();
+        let file = backend.open(Path::new("/journal-0"), Access::DURABLE).await.unwrap();
+        backend.sync_dir(Path::new("/")).await.unwrap();
+        write(&backend, &other, 0, 1, Durability::Durable).await;
+        let (failed, buf) = file.write_at(backend.buf(BLOCK_BYTES), 0, Durability::Durable).await;
         assert_eq!(failed.unwrap_err().raw_os_error(), Some(libc::EIO));
         file.write_at(buf, 0, Durability::Volatile).await.0.unwrap();
         assert_eq!(file.sync_data().await.unwrap_err().raw_os_error(), Some(libc::EIO));
@@ -264,10 +264,10 @@ fn what_a_failed_flush_should_have_covered_is_not_saved_by_the_next() {
     let lost = (0..40).filter(|seed| {
         let world = MemWorld::new();
         world.fail_next(DiskOp::Sync, "f");
-        run(&world, *seed, |host| async move {
-            let file = host.open(Path::new("/f"), Access::DURABLE).await.unwrap();
-            host.sync_dir(Path::new("/")).await.unwrap();
-            write(&host, &file, 0, 1, Durability::Volatile).await;
+        run(&world, *seed, |backend| async move {
+            let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
+            backend.sync_dir(Path::new("/")).await.unwrap();
+            write(&backend, &file, 0, 1, Durability::Volatile).await;
             file.sync_data().await.unwrap_err();
             file.sync_data().await.unwrap();
         });
@@ -280,10 +280,10 @@ fn what_a_failed_flush_should_have_covered_is_not_saved_by_the_next() {
 #[test]
 fn damage_is_seen_by_the_next_reader() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        let file = host.open(Path::new("/f"), Access::DURABLE).await.unwrap();
-        write(&host, &file, 0, 0xF0, Durability::Durable).await;
-        write(&host, &file, 1, 0xF0, Durability::Volatile).await;
+    run(&world, 1, |backend| async move {
+        let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
+        write(&backend, &file, 0, 0xF0, Durability::Durable).await;
+        write(&backend, &file, 1, 0xF0, Durability::Volatile).await;
     });
     let written = [BLOCK..2 * BLOCK, 0..BLOCK].map(|place| ("/f".into(), place));
     assert_eq!(world.written(), written, "the newest first");
@@ -292,8 +292,8 @@ fn damage_is_seen_by_the_next_reader() {
     let bytes = world.read_file("/f").unwrap();
     assert_eq!((bytes[100], bytes[101], bytes[BLOCK_BYTES + 7]), (0xF1, 0xF0, 0x70));
     world.cut("/f", 1000).unwrap();
-    run(&world, 2, |host| async move {
-        assert_eq!(host.path_kind(Path::new("/f")).await.unwrap(), PathKind::File(1000));
+    run(&world, 2, |backend| async move {
+        assert_eq!(backend.path_kind(Path::new("/f")).await.unwrap(), PathKind::File(1000));
     });
     assert!(world.corrupt("/missing", 0, 1).is_err());
 }
@@ -304,7 +304,7 @@ fn a_deadlock_is_an_error_that_names_who_waits() {
         pending::<()>().await;
     }
     let world = MemWorld::new();
-    let main = |host: MemHost| async move { host.spawn(waits_for_ever()).await };
+    let main = |backend: MemBackend| async move { backend.spawn(waits_for_ever()).await };
     let error = MemMachine::new(world.clone(), 1).run(vec![main]).unwrap_err().to_string();
     assert!(error.contains("waits_for_ever") && error.contains("core 0"), "{error}");
     assert!(matches!(world.last_run().unwrap().outcome, Outcome::Deadlock(tasks) if tasks.len() == 2));
@@ -312,9 +312,9 @@ fn a_deadlock_is_an_error_that_names_who_waits() {
 
 #[test]
 fn an_endless_loop_is_stopped_by_the_budget() {
-    let main = |host: MemHost| async move {
+    let main = |backend: MemBackend| async move {
         loop {
-            host.yield_now().await;
+            backend.yield_now().await;
         }
     };
     let error = MemMachine::new(MemWorld::new(), 1).poll_budget(1000).run(vec![main]).unwrap_err();
@@ -331,12 +331,12 @@ fn a_stopped_machine_drops_every_task_and_closes_its_sockets_and_locks() {
     }
     let (world, dropped) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
     let count = Arc::clone(&dropped);
-    let main = move |host: MemHost| async move {
-        let _lock = host.lock(Path::new("/lock")).await.unwrap();
-        let _listener = host.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
-        let tasks: Vec<_> = (0..5).map(|_| (Told(Arc::clone(&count)), host.clone())).collect();
+    let main = move |backend: MemBackend| async move {
+        let _lock = backend.lock(Path::new("/lock")).await.unwrap();
+        let _listener = backend.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
+        let tasks: Vec<_> = (0..5).map(|_| (Told(Arc::clone(&count)), backend.clone())).collect();
         for (told, task) in tasks {
-            drop(host.spawn(async move {
+            drop(backend.spawn(async move {
                 task.sleep(Duration::from_secs(3600)).await;
                 drop(told);
             }));
@@ -348,9 +348,9 @@ fn a_stopped_machine_drops_every_task_and_closes_its_sockets_and_locks() {
     let report = world.last_run().unwrap();
     assert_eq!((report.outcome, report.elapsed), (Outcome::Stopped, Duration::from_millis(10)));
     assert_eq!(dropped.load(Ordering::Relaxed), 5);
-    run(&world, 2, |host| async move {
-        host.lock(Path::new("/lock")).await.unwrap();
-        host.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
+    run(&world, 2, |backend| async move {
+        backend.lock(Path::new("/lock")).await.unwrap();
+        backend.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
     });
 }
 
@@ -361,9 +361,9 @@ fn time_jumps_to_the_next_timer_and_moves_on_over_runs() {
         .map(|seed| {
             let wall = Arc::new(AtomicU64::new(0));
             let told = Arc::clone(&wall);
-            run(&world, seed, move |host| async move {
-                host.sleep(Duration::from_secs(100_000)).await;
-                told.store(host.wall_ms() as u64, Ordering::Relaxed);
+            run(&world, seed, move |backend| async move {
+                backend.sleep(Duration::from_secs(100_000)).await;
+                told.store(backend.wall_ms() as u64, Ordering::Relaxed);
             });
             assert!(world.last_run().unwrap().polls < 10);
             wall.load(Ordering::Relaxed) as i64
@@ -374,12 +374,12 @@ fn time_jumps_to_the_next_timer_and_moves_on_over_runs() {
 
 #[test]
 fn an_aimed_kill_comes_behind_its_change_and_never_without_it() {
-    let changes = |host: MemHost| async move {
-        let log = host.open(Path::new("/log"), Access::DURABLE).await.unwrap();
-        let other = host.open(Path::new("/other"), Access::DURABLE).await.unwrap();
+    let changes = |backend: MemBackend| async move {
+        let log = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
+        let other = backend.open(Path::new("/other"), Access::DURABLE).await.unwrap();
         for block in 0..4 {
-            write(&host, &other, block, 1, Durability::Durable).await;
-            write(&host, &log, block, 1, Durability::Durable).await;
+            write(&backend, &other, block, 1, Durability::Durable).await;
+            write(&backend, &log, block, 1, Durability::Durable).await;
         }
     };
     let run = |changes_seen| {

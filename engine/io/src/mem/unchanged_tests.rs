@@ -1,9 +1,9 @@
 //! Runs without faults are what they were before there were faults: their traces and what a power loss leaves,
 //! as numbers. A change here changes every seed that anybody wrote down.
 
-use super::{DiskOp, MemHost, MemMachine, MemWorld};
+use super::{DiskOp, MemBackend, MemMachine, MemWorld};
 use crate::local::join2;
-use crate::{Access, Buf, Durability, File, Host, Listener, Machine, Read, Receiver, Sender, Stream};
+use crate::{Access, Buf, Durability, File, IoBackend, Listener, Machine, Read, Receiver, Sender, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use std::time::Duration;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// A bit of everything on one core: files of both kinds of durability, names, errors, sockets, timers.
-async fn life(host: MemHost) {
-    let dir = PathBuf::from(format!("/data/core-{:02}", host.core().0));
-    host.create_dir_all(&dir).await.unwrap();
-    host.sync_dir(Path::new("/data")).await.unwrap();
-    let file = host.open(&dir.join("log"), Access::DURABLE).await.unwrap();
+async fn life(backend: MemBackend) {
+    let dir = PathBuf::from(format!("/data/core-{:02}", backend.core().0));
+    backend.create_dir_all(&dir).await.unwrap();
+    backend.sync_dir(Path::new("/data")).await.unwrap();
+    let file = backend.open(&dir.join("log"), Access::DURABLE).await.unwrap();
     file.allocate(0, 4 * BLOCK).await.unwrap();
-    let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-    let (client, server) = join2(host.connect(listener.local_addr()), listener.accept()).await;
+    let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
     let (client, server) = (client.unwrap(), server.unwrap());
-    let echo = host.spawn(async move {
+    let echo = backend.spawn(async move {
         let mut buf = BytesMut::with_capacity(64);
         while let (Ok(Read::Bytes(_)), back) = server.read(buf).await {
             server.write(vec![back.freeze()]).await.0.unwrap();
@@ -30,21 +30,21 @@ async fn life(host: MemHost) {
         }
     });
     for n in 0..30u64 {
-        let mut buf = host.buf(2 * BLOCK_BYTES);
-        buf.bytes_mut().fill(host.entropy() as u8);
+        let mut buf = backend.buf(2 * BLOCK_BYTES);
+        buf.bytes_mut().fill(backend.entropy() as u8);
         let how = if n % 3 == 0 { Durability::Durable } else { Durability::Volatile };
         let _ = file.write_at(buf, n / 2 * BLOCK, how).await.0;
         client.write(vec![Bytes::copy_from_slice(&[n as u8; 50])]).await.0.unwrap();
         client.read(BytesMut::with_capacity(64)).await.0.unwrap();
         if n % 5 == 0 {
             let _ = file.sync_data().await;
-            host.sleep(Duration::from_micros(n * 100)).await;
+            backend.sleep(Duration::from_micros(n * 100)).await;
         }
         if n % 7 == 0 {
             let name = dir.join(format!("part-{n}"));
-            drop(host.open(&name, Access::WRITE).await.unwrap());
-            host.rename(&name, &dir.join("part")).await.unwrap();
-            let _ = host.sync_dir(&dir).await;
+            drop(backend.open(&name, Access::WRITE).await.unwrap());
+            backend.rename(&name, &dir.join("part")).await.unwrap();
+            let _ = backend.sync_dir(&dir).await;
         }
     }
     file.read_at(0, 3 * BLOCK_BYTES).await.unwrap();
@@ -80,12 +80,12 @@ pub(super) fn lives(world: &MemWorld, seed: u64) -> Vec<u64> {
         let halves = Arc::new(Mutex::new((Some(tx), Some(rx))));
         let main = || {
             let halves = Arc::clone(&halves);
-            move |host: MemHost| async move {
-                if host.core().0 == 0 {
+            move |backend: MemBackend| async move {
+                if backend.core().0 == 0 {
                     let tx = halves.lock().unwrap().0.take().unwrap();
-                    let tx = host.sender(tx).await;
-                    let other = host.clone();
-                    drop(host.spawn(async move {
+                    let tx = backend.sender(tx).await;
+                    let other = backend.clone();
+                    drop(backend.spawn(async move {
                         for n in 0..200 {
                             tx.send(n).await.unwrap();
                             other.yield_now().await;
@@ -93,8 +93,8 @@ pub(super) fn lives(world: &MemWorld, seed: u64) -> Vec<u64> {
                     }));
                 } else {
                     let rx = halves.lock().unwrap().1.take().unwrap();
-                    let rx = host.receiver(rx).await;
-                    drop(host.spawn(async move {
+                    let rx = backend.receiver(rx).await;
+                    drop(backend.spawn(async move {
                         let mut next = 0;
                         while let Some(n) = rx.recv().await {
                             assert_eq!(n, next);
@@ -102,7 +102,7 @@ pub(super) fn lives(world: &MemWorld, seed: u64) -> Vec<u64> {
                         }
                     }));
                 }
-                life(host).await;
+                life(backend).await;
             }
         };
         machine.run(vec![main(), main()]).unwrap();

@@ -2,7 +2,7 @@
 //! core ends the process. What a core does is its host's business.
 
 use super::memory;
-use crate::seam::Core;
+use crate::traits::Core;
 use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,7 +2,7 @@
 //! Each filesystem's lack is told once. Blocking, so never on a core's own thread.
 
 use super::blocking::{self, is_unsupported};
-use crate::seam::Access;
+use crate::traits::Access;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions, read_to_string};

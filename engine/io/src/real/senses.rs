@@ -1,6 +1,6 @@
 //! The machine's clocks and its chance. The only place that reads them for a node.
 
-use crate::seam::Mono;
+use crate::traits::Mono;
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

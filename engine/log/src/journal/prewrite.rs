@@ -2,7 +2,7 @@
 //! filesystem or the device has yet to allocate. Never touches a file that holds a journal.
 
 use flumen_io::local::join2;
-use flumen_io::{Access, Buf, Durability, File, Host, PathKind};
+use flumen_io::{Access, Buf, Durability, File, IoBackend, PathKind};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 use std::cell::{Cell, RefCell};
@@ -20,8 +20,12 @@ pub(super) const WRITE_BYTES: u64 = 1024 * 1024;
 ///
 /// # Errors
 /// Its errors.
-pub async fn format<H: Host>(host: &H, spec: &JournalSpec, progress: impl FnMut(u64, u64)) -> Result<()> {
-    format_all(host, std::slice::from_ref(spec), progress).await
+pub async fn format<B: IoBackend>(
+    backend: &B,
+    spec: &JournalSpec,
+    progress: impl FnMut(u64, u64),
+) -> Result<()> {
+    format_all(backend, std::slice::from_ref(spec), progress).await
 }
 
 /// Makes the files of new journals, durably and several at once, and reports the bytes done and in all as it goes.
@@ -30,23 +34,23 @@ pub async fn format<H: Host>(host: &H, spec: &JournalSpec, progress: impl FnMut(
 ///
 /// # Errors
 /// A file already holds a journal, there is no room for all, or the disk fails. The first two change nothing.
-pub async fn format_all<H: Host>(
-    host: &H,
+pub async fn format_all<B: IoBackend>(
+    backend: &B,
     specs: &[JournalSpec],
     mut progress: impl FnMut(u64, u64),
 ) -> Result<()> {
     let mut files = Vec::new();
     for spec in specs {
         spec.check();
-        host.create_dir_all(&spec.dir).await.map_err(|error| dir_failed(&spec.dir, &error))?;
+        backend.create_dir_all(&spec.dir).await.map_err(|error| dir_failed(&spec.dir, &error))?;
         for slot in 0..spec.files {
-            files.push((spec, slot, unused_bytes(host, spec, slot).await?));
+            files.push((spec, slot, unused_bytes(backend, spec, slot).await?));
         }
     }
     let total = files.iter().map(|(spec, ..)| spec.file_bytes).sum();
     let missing = files.iter().map(|(spec, _, there)| spec.file_bytes.saturating_sub(*there)).sum();
     if let Some(spec) = specs.first() {
-        room_for(host, &spec.dir, missing).await?;
+        room_for(backend, &spec.dir, missing).await?;
     }
     let (files, mut done) = (RefCell::new(files.into_iter()), 0);
     let progress = RefCell::new(|bytes| {
@@ -57,7 +61,7 @@ pub async fn format_all<H: Host>(
     let writer = async || {
         while !failed.get() {
             let Some((spec, slot, there)) = files.borrow_mut().next() else { break };
-            let written = make(host, spec, slot, there, |bytes| progress.borrow_mut()(bytes)).await;
+            let written = make(backend, spec, slot, there, |bytes| progress.borrow_mut()(bytes)).await;
             failed.set(failed.get() || written.is_err());
             written?;
         }
@@ -68,7 +72,7 @@ pub async fn format_all<H: Host>(
     one.and(two).and(three).and(four)?;
     for spec in specs {
         for dir in [Some(spec.dir.as_path()), spec.dir.parent()].into_iter().flatten() {
-            host.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
+            backend.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
         }
     }
     Ok(())
@@ -78,12 +82,12 @@ pub async fn format_all<H: Host>(
 ///
 /// # Errors
 /// A file holds a journal, which changes nothing, or the disk fails.
-pub async fn discard<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
+pub async fn discard<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()> {
     for slot in 0..spec.files {
-        unused_bytes(host, spec, slot).await?;
+        unused_bytes(backend, spec, slot).await?;
     }
     for slot in 0..spec.files {
-        match host.remove_file(&spec.file_path(slot)).await {
+        match backend.remove_file(&spec.file_path(slot)).await {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(failed(spec, slot, "removed", &error));
             }
@@ -99,8 +103,8 @@ pub(super) fn dir_failed(dir: &Path, error: &std::io::Error) -> Error {
 }
 
 /// A disk that is too small says so before it is full.
-pub(super) async fn room_for<H: Host>(host: &H, dir: &Path, bytes: u64) -> Result<()> {
-    let space = host.space(dir).await.map_err(|error| dir_failed(dir, &error))?;
+pub(super) async fn room_for<B: IoBackend>(backend: &B, dir: &Path, bytes: u64) -> Result<()> {
+    let space = backend.space(dir).await.map_err(|error| dir_failed(dir, &error))?;
     if space.free >= bytes {
         return Ok(());
     }
@@ -114,14 +118,15 @@ pub(super) async fn room_for<H: Host>(host: &H, dir: &Path, bytes: u64) -> Resul
 }
 
 /// The bytes of a file that is there and holds no journal; one that does is refused.
-pub(super) async fn unused_bytes<H: Host>(host: &H, spec: &JournalSpec, slot: usize) -> Result<u64> {
+pub(super) async fn unused_bytes<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: usize) -> Result<u64> {
     let path = spec.file_path(slot);
-    let bytes = match host.path_kind(&path).await {
+    let bytes = match backend.path_kind(&path).await {
         Ok(PathKind::File(bytes @ 1..)) => bytes,
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(spec, slot, "found", &error)),
         _ => return Ok(0),
     };
-    let file = host.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "opened", &error))?;
+    let file =
+        backend.open(&path, Access::READ).await.map_err(|error| failed(spec, slot, "opened", &error))?;
     let front = file.read_at(0, COPIES * BLOCK_BYTES).await;
     let front = front.map_err(|error| failed(spec, slot, "read", &error))?;
     if FileHeader::newest(&front).is_none() {
@@ -133,20 +138,20 @@ pub(super) async fn unused_bytes<H: Host>(host: &H, spec: &JournalSpec, slot: us
 }
 
 /// Makes one file of a new journal.
-async fn make<H: Host>(
-    host: &H,
+async fn make<B: IoBackend>(
+    backend: &B,
     spec: &JournalSpec,
     slot: usize,
     there: u64,
     progress: impl FnMut(u64),
 ) -> Result<()> {
-    let file = open(host, spec, slot).await.map_err(|error| failed(spec, slot, "made", &error))?;
-    fill(host, spec, slot, &file, there, progress).await
+    let file = open(backend, spec, slot).await.map_err(|error| failed(spec, slot, "made", &error))?;
+    fill(backend, spec, slot, &file, there, progress).await
 }
 
 /// Opens one file, made when it is missing, and reserves its space. That may be tried again: nothing is written yet.
-pub(super) async fn open<H: Host>(host: &H, spec: &JournalSpec, slot: usize) -> io::Result<H::File> {
-    let file = host.open(&spec.file_path(slot), Access::DURABLE).await?;
+pub(super) async fn open<B: IoBackend>(backend: &B, spec: &JournalSpec, slot: usize) -> io::Result<B::File> {
+    let file = backend.open(&spec.file_path(slot), Access::DURABLE).await?;
     file.truncate(spec.file_bytes).await?;
     file.allocate(0, spec.file_bytes).await?;
     Ok(file)
@@ -154,23 +159,23 @@ pub(super) async fn open<H: Host>(host: &H, spec: &JournalSpec, slot: usize) -> 
 
 /// Writes an open file full of noise and flushes it; of the first `there` bytes only what was never written. Its
 /// directory is not flushed.
-pub(super) async fn fill<H: Host>(
-    host: &H,
+pub(super) async fn fill<B: IoBackend>(
+    backend: &B,
     spec: &JournalSpec,
     slot: usize,
-    file: &H::File,
+    file: &B::File,
     there: u64,
     mut progress: impl FnMut(u64),
 ) -> Result<()> {
     let written = |error| failed(spec, slot, "written", &error);
-    let mut chance = host.entropy();
-    let mut buf = host.buf(WRITE_BYTES.min(spec.file_bytes) as usize);
+    let mut chance = backend.entropy();
+    let mut buf = backend.buf(WRITE_BYTES.min(spec.file_bytes) as usize);
     let mut done = 0;
     while done < spec.file_bytes {
         let bytes = WRITE_BYTES.min(spec.file_bytes - done);
         if done + bytes > there || !is_written_before(file, done + bytes).await {
             if bytes < buf.bytes().len() as u64 {
-                buf = host.buf(bytes as usize);
+                buf = backend.buf(bytes as usize);
             }
             fill_with_noise(buf.bytes_mut(), &mut chance);
             let (result, back) = file.write_at(buf, done, Durability::Volatile).await;
@@ -205,7 +210,7 @@ fn fill_with_noise(bytes: &mut [u8], chance: &mut u64) {
 mod tests {
     use super::*;
     use flumen_io::Machine;
-    use flumen_io::mem::{MemHost, MemMachine, MemWorld};
+    use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
     use flumen_model::{Lsn, ShardId};
     use std::collections::BTreeMap;
     use std::path::PathBuf;
@@ -232,9 +237,9 @@ mod tests {
     /// Formats both journals; the result and what was told last, or nothing when the process was killed before.
     fn format(world: &MemWorld, machine: MemMachine) -> Option<(Result<()>, (u64, u64))> {
         let (tx, rx) = mpsc::channel();
-        let main = move |host: MemHost| async move {
+        let main = move |backend: MemBackend| async move {
             let mut told = (0, 0);
-            let result = format_all(&host, &journals(), |done, total| told = (done, total)).await;
+            let result = format_all(&backend, &journals(), |done, total| told = (done, total)).await;
             tx.send((result, told)).expect("the test waits");
         };
         machine.run(vec![main]).expect("the run ends");
@@ -301,10 +306,10 @@ mod tests {
     fn a_journal_is_refused_before_anything_is_written() {
         let world = MemWorld::new();
         let used = journals()[1].file_path(3);
-        let main = move |host: MemHost| async move {
-            host.create_dir_all(used.parent().expect("its directory")).await.expect("made");
-            let file = host.open(&used, Access::WRITE).await.expect("made");
-            let mut front = host.buf(COPIES * BLOCK_BYTES);
+        let main = move |backend: MemBackend| async move {
+            backend.create_dir_all(used.parent().expect("its directory")).await.expect("made");
+            let file = backend.open(&used, Access::WRITE).await.expect("made");
+            let mut front = backend.buf(COPIES * BLOCK_BYTES);
             let header = FileHeader {
                 shard: ShardId(1),
                 directory_id: Uuid::nil(),
@@ -320,7 +325,7 @@ mod tests {
             header.encode(&mut front.bytes_mut()[..BLOCK_BYTES]);
             file.write_at(front, 0, Durability::Volatile).await.0.expect("written");
             for journal in journals() {
-                let code = discard(&host, &journal).await.map_err(|error| error.code);
+                let code = discard(&backend, &journal).await.map_err(|error| error.code);
                 assert_eq!(code.err(), (journal.shard.0 == 1).then_some(Code::InvalidRequest));
             }
         };

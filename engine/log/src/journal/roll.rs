@@ -1,7 +1,7 @@
 //! Going on to the next file of the ring: it is whole and its header durable before anything is written there.
 
 use crate::shortage::{sync_dir, wait_out};
-use flumen_io::{Buf, Durability, File, Host};
+use flumen_io::{Buf, Durability, File, IoBackend};
 use flumen_model::Result;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::Cell;
@@ -17,7 +17,7 @@ use super::writer::Journal;
 /// How long a journal that closes still waits for a descriptor.
 const PATIENCE_AT_END: Duration = Duration::from_secs(5);
 
-impl<H: Host> Journal<H> {
+impl<B: IoBackend> Journal<B> {
     /// Begins the next file: its header is durable in both copies, one after the other, before any write goes
     /// there, so that a crash never damages both.
     pub(super) async fn begin_file(&self) -> Result<()> {
@@ -26,7 +26,7 @@ impl<H: Host> Journal<H> {
         let header = self.header_of(&start);
         let file = self.file(start.slot);
         for copy in 0..COPIES {
-            let mut buf = self.host.buf(BLOCK_BYTES);
+            let mut buf = self.backend.buf(BLOCK_BYTES);
             header.encode(buf.bytes_mut());
             let (result, _) = file.write_at(buf, (copy * BLOCK_BYTES) as u64, Durability::Durable).await;
             result.map_err(|error| scan::failed(&self.spec, start.slot, "written", &error))?;
@@ -52,7 +52,7 @@ impl<H: Host> Journal<H> {
     async fn give_back(&self, slot: usize) {
         self.files.borrow_mut()[slot] = None;
         let path = self.spec.file_path(slot);
-        match self.host.remove_file(&path).await {
+        match self.backend.remove_file(&path).await {
             Ok(()) => tracing::info!(path = %path.display(), "a journal file is no longer needed"),
             // It is a free file again at the next start.
             Err(error) => tracing::warn!(path = %path.display(), %error, "a journal file stays"),
@@ -61,8 +61,8 @@ impl<H: Host> Journal<H> {
 
     fn header_of(&self, start: &Start) -> FileHeader {
         let mut nonce = [0; 16];
-        nonce[..8].copy_from_slice(&self.host.entropy().to_le_bytes());
-        nonce[8..].copy_from_slice(&self.host.entropy().to_le_bytes());
+        nonce[..8].copy_from_slice(&self.backend.entropy().to_le_bytes());
+        nonce[8..].copy_from_slice(&self.backend.entropy().to_le_bytes());
         FileHeader {
             shard: self.spec.shard,
             directory_id: self.spec.directory_id,
@@ -72,7 +72,7 @@ impl<H: Host> Journal<H> {
             oldest_live_seq: start.oldest_live_seq,
             previous_nonce: start.previous.0,
             previous_end: start.previous.1,
-            created_ms: self.host.wall_ms(),
+            created_ms: self.backend.wall_ms(),
             file_bytes: self.spec.file_bytes,
         }
     }
@@ -88,9 +88,9 @@ impl<H: Host> Journal<H> {
         tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free: making one");
         let failed = |error| scan::failed(&self.spec, slot, "made", &error);
         // Without a descriptor for it nothing is lost: all appends wait.
-        let file = self.insist(|| prewrite::open(&self.host, &self.spec, slot)).await.map_err(failed)?;
-        prewrite::fill(&self.host, &self.spec, slot, &file, 0, |_| {}).await?;
-        self.insist(|| sync_dir(&self.host, &self.spec.dir)).await.map_err(failed)?;
+        let file = self.insist(|| prewrite::open(&self.backend, &self.spec, slot)).await.map_err(failed)?;
+        prewrite::fill(&self.backend, &self.spec, slot, &file, 0, |_| {}).await?;
+        self.insist(|| sync_dir(&self.backend, &self.spec.dir)).await.map_err(failed)?;
         let mut files = self.files.borrow_mut();
         let len = files.len().max(slot + 1);
         files.resize_with(len, || None);
@@ -102,12 +102,12 @@ impl<H: Host> Journal<H> {
     /// is queued was never acked.
     async fn insist<T, F: Future<Output = io::Result<T>>>(&self, attempt: impl Fn() -> F) -> io::Result<T> {
         let closing_since = Cell::new(None);
-        wait_out(&self.host, || async {
+        wait_out(&self.backend, || async {
             let result = attempt().await;
             if result.is_ok() || !self.state.borrow().closing {
                 return result;
             }
-            let now = self.host.now();
+            let now = self.backend.now();
             let since = closing_since.get().unwrap_or(now);
             closing_since.set(Some(since));
             // An error of another kind is not waited out.

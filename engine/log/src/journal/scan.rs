@@ -2,7 +2,7 @@
 //! counts, and reports. It changes nothing on disk and decides nothing about groups.
 
 use bytes::Bytes;
-use flumen_io::{Access, File, Host};
+use flumen_io::{Access, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 
@@ -19,13 +19,13 @@ use super::window::{Window, read_or_zeros};
 /// # Errors
 /// The directory or a file cannot be opened or flushed, or holds files of another directory or shard; what the
 /// visitor's [`ScanVisitor::after_group`] returns.
-pub async fn scan<H: Host>(
-    host: &H,
+pub async fn scan<B: IoBackend>(
+    backend: &B,
     spec: &JournalSpec,
     visitor: &mut impl ScanVisitor,
 ) -> Result<ScanReport> {
     spec.check();
-    let files = open_files(host, spec, Access { create: false, ..Access::WRITE }).await?;
+    let files = open_files(backend, spec, Access { create: false, ..Access::WRITE }).await?;
     // After a failed flush the page cache may hold writes that the device never got, and that no flush writes again.
     for (slot, file) in &files {
         if let Err(error) = file.drop_cache().await {
@@ -34,7 +34,7 @@ pub async fn scan<H: Host>(
         }
     }
     // A process that was killed may have made a file and not its name durable; the next one writes there.
-    host.sync_dir(&spec.dir).await.map_err(|error| {
+    backend.sync_dir(&spec.dir).await.map_err(|error| {
         let message = format!("the journal directory {} cannot be flushed: {error}", spec.dir.display());
         Error::new(Code::LogFailed, message)
     })?;
@@ -42,7 +42,7 @@ pub async fn scan<H: Host>(
     for (slot, file) in &files {
         // What is read but not durable could be gone after the next power cut.
         file.sync_data().await.map_err(|error| failed(spec, *slot, "flushed", &error))?;
-        let front = read_or_zeros::<H>(file.clone(), 0, DATA_START as usize + BLOCK_BYTES).await;
+        let front = read_or_zeros::<B>(file.clone(), 0, DATA_START as usize + BLOCK_BYTES).await;
         let bytes = file.size().map_err(|error| failed(spec, *slot, "measured", &error))?;
         heads.push(Head::read(*slot, &front, bytes));
     }
@@ -51,22 +51,22 @@ pub async fn scan<H: Host>(
     let mut infos = Vec::with_capacity(files.len());
     for stretch in &plan.stretches {
         let file = files.iter().find(|(slot, _)| Some(*slot) == stretch.slot).map(|(_, file)| file.clone());
-        infos.push(scan_stretch(host, spec, stretch, file, &mut survey).await?);
+        infos.push(scan_stretch(backend, spec, stretch, file, &mut survey).await?);
     }
     if let Some(gone) = plan::gone_newest(&plan.missing, infos.last().map(|info| info.span), spec) {
-        infos.push(scan_stretch(host, spec, &gone, None, &mut survey).await?);
+        infos.push(scan_stretch(backend, spec, &gone, None, &mut survey).await?);
     }
     infos.extend(plan.free.into_iter().map(free_info));
     Ok(report(survey.finish(), infos))
 }
 
 /// Opens the files of the ring, by their places.
-pub(crate) async fn open_files<H: Host>(
-    host: &H,
+pub(crate) async fn open_files<B: IoBackend>(
+    backend: &B,
     spec: &JournalSpec,
     access: Access,
-) -> Result<Vec<(usize, H::File)>> {
-    let paths = host.list_dir(&spec.dir).await.map_err(|error| {
+) -> Result<Vec<(usize, B::File)>> {
+    let paths = backend.list_dir(&spec.dir).await.map_err(|error| {
         let message = format!("the journal directory {} cannot be read: {error}", spec.dir.display());
         Error::new(Code::LogFailed, message)
     })?;
@@ -76,7 +76,7 @@ pub(crate) async fn open_files<H: Host>(
         let Some(slot) = name.strip_prefix('J').and_then(|digits| digits.parse().ok()) else { continue };
         if spec.file_path(slot) == path {
             let file =
-                host.open(&path, access).await.map_err(|error| failed(spec, slot, "opened", &error))?;
+                backend.open(&path, access).await.map_err(|error| failed(spec, slot, "opened", &error))?;
             files.push((slot, file));
         }
     }
@@ -94,11 +94,11 @@ pub(crate) fn failed(spec: &JournalSpec, slot: usize, what: &str, error: &std::i
     Error::new(Code::LogFailed, format!("{} cannot be {what}: {error}; check the disk", path.display()))
 }
 
-async fn scan_stretch<H: Host, V: ScanVisitor>(
-    host: &H,
+async fn scan_stretch<B: IoBackend, V: ScanVisitor>(
+    backend: &B,
     spec: &JournalSpec,
     stretch: &Stretch,
-    file: Option<H::File>,
+    file: Option<B::File>,
     survey: &mut Survey<'_, V>,
 ) -> Result<FileInfo> {
     let path = spec.file_path(stretch.name);
@@ -107,7 +107,7 @@ async fn scan_stretch<H: Host, V: ScanVisitor>(
         (Some(header), Some(file)) => {
             let (first, end) = (header.first, stretch.span.end.min(header.end_max()));
             survey.begin(path, stretch.span, first.plus(DATA_START));
-            let mut window = Window::new(host, file, DATA_START, (end.0 - first.0).max(DATA_START));
+            let mut window = Window::new(backend, file, DATA_START, (end.0 - first.0).max(DATA_START));
             let mut found = Found::default();
             let mut lsn = first.plus(DATA_START);
             while lsn < end {

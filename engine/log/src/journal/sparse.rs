@@ -5,7 +5,7 @@ use super::file::DATA_START;
 use super::prewrite::{self, WRITE_BYTES, dir_failed, room_for, unused_bytes};
 use super::scan::{failed, open_files};
 use super::spec::JournalSpec;
-use flumen_io::{Access, Durability, File, Host};
+use flumen_io::{Access, Durability, File, IoBackend};
 use flumen_model::Result;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::io;
@@ -16,16 +16,16 @@ const EXISTING: Access = Access { create: false, ..Access::WRITE };
 ///
 /// # Errors
 /// A file already holds a journal, or the disk fails.
-pub async fn create<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
+pub async fn create<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()> {
     spec.check();
-    host.create_dir_all(&spec.dir).await.map_err(|error| dir_failed(&spec.dir, &error))?;
+    backend.create_dir_all(&spec.dir).await.map_err(|error| dir_failed(&spec.dir, &error))?;
     for slot in 0..spec.files {
-        unused_bytes(host, spec, slot).await?;
-        let created = host.open(&spec.file_path(slot), Access::WRITE).await;
+        unused_bytes(backend, spec, slot).await?;
+        let created = backend.open(&spec.file_path(slot), Access::WRITE).await;
         created.map_err(|error| failed(spec, slot, "made", &error))?;
     }
     for dir in [Some(spec.dir.as_path()), spec.dir.parent()].into_iter().flatten() {
-        host.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
+        backend.sync_dir(dir).await.map_err(|error| dir_failed(dir, &error))?;
     }
     Ok(())
 }
@@ -34,8 +34,8 @@ pub async fn create<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
 ///
 /// # Errors
 /// The disk fails.
-pub async fn extend<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
-    for_each_file(host, spec, async |file| match file.size()? {
+pub async fn extend<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()> {
+    for_each_file(backend, spec, async |file| match file.size()? {
         0 => file.truncate(spec.file_bytes).await,
         _ => Ok(()),
     })
@@ -46,10 +46,12 @@ pub async fn extend<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
 ///
 /// # Errors
 /// The disk fails.
-pub async fn shrink<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
-    for_each_file(host, spec, async |file| match is_zero(file, 0, DATA_START + BLOCK_BYTES as u64).await? {
-        true => file.truncate(0).await,
-        false => Ok(()),
+pub async fn shrink<B: IoBackend>(backend: &B, spec: &JournalSpec) -> Result<()> {
+    for_each_file(backend, spec, async |file| {
+        match is_zero(file, 0, DATA_START + BLOCK_BYTES as u64).await? {
+            true => file.truncate(0).await,
+            false => Ok(()),
+        }
     })
     .await
 }
@@ -59,14 +61,14 @@ pub async fn shrink<H: Host>(host: &H, spec: &JournalSpec) -> Result<()> {
 ///
 /// # Errors
 /// The disk is too small, or fails.
-pub async fn preallocate<H: Host>(
-    host: &H,
+pub async fn preallocate<B: IoBackend>(
+    backend: &B,
     specs: &[JournalSpec],
     mut progress: impl FnMut(u64, u64),
 ) -> Result<()> {
     let (mut total, mut missing, mut done) = (0, 0, 0);
     for spec in specs {
-        for_each_file(host, spec, async |file| {
+        for_each_file(backend, spec, async |file| {
             total += spec.file_bytes;
             missing += if file.size()? == 0 { spec.file_bytes } else { 0 };
             Ok(())
@@ -74,20 +76,20 @@ pub async fn preallocate<H: Host>(
         .await?;
     }
     if let Some(spec) = specs.first() {
-        room_for(host, &spec.dir, missing).await?;
+        room_for(backend, &spec.dir, missing).await?;
     }
     let mut advance = |bytes| {
         done += bytes;
         progress(done, total);
     };
     for spec in specs {
-        for (slot, file) in open_files(host, spec, EXISTING).await? {
+        for (slot, file) in open_files(backend, spec, EXISTING).await? {
             let failed = |error| failed(spec, slot, "preallocated", &error);
             if file.size().map_err(failed)? == 0 {
-                let file = prewrite::open(host, spec, slot).await.map_err(failed)?;
-                prewrite::fill(host, spec, slot, &file, 0, &mut advance).await?;
+                let file = prewrite::open(backend, spec, slot).await.map_err(failed)?;
+                prewrite::fill(backend, spec, slot, &file, 0, &mut advance).await?;
             } else {
-                fill_holes(host, &file, &mut advance).await.map_err(failed)?;
+                fill_holes(backend, &file, &mut advance).await.map_err(failed)?;
             }
         }
     }
@@ -95,14 +97,18 @@ pub async fn preallocate<H: Host>(
 }
 
 /// Writes zeros, not noise, over the stretches that read as zeros: they may lie within a checkpoint.
-async fn fill_holes<H: Host>(host: &H, file: &H::File, mut advance: impl FnMut(u64)) -> io::Result<()> {
+async fn fill_holes<B: IoBackend>(
+    backend: &B,
+    file: &B::File,
+    mut advance: impl FnMut(u64),
+) -> io::Result<()> {
     let end = file.size()? / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
     file.allocate(0, end.max(1)).await?;
     for position in (0..end).step_by(WRITE_BYTES as usize) {
         let bytes = WRITE_BYTES.min(end - position);
         // What cannot be read is left for recovery to report.
         if is_zero(file, position, bytes).await.unwrap_or(false) {
-            file.write_at(host.buf(bytes as usize), position, Durability::Volatile).await.0?;
+            file.write_at(backend.buf(bytes as usize), position, Durability::Volatile).await.0?;
         }
         advance(bytes);
     }
@@ -114,12 +120,12 @@ async fn is_zero(file: &impl File, position: u64, bytes: u64) -> io::Result<bool
     Ok(read.chunks(BLOCK_BYTES).all(|block| *block == [0; BLOCK_BYTES][..block.len()]))
 }
 
-async fn for_each_file<H: Host>(
-    host: &H,
+async fn for_each_file<B: IoBackend>(
+    backend: &B,
     spec: &JournalSpec,
-    mut action: impl AsyncFnMut(&H::File) -> io::Result<()>,
+    mut action: impl AsyncFnMut(&B::File) -> io::Result<()>,
 ) -> Result<()> {
-    for (slot, file) in open_files(host, spec, EXISTING).await? {
+    for (slot, file) in open_files(backend, spec, EXISTING).await? {
         action(&file).await.map_err(|error| failed(spec, slot, "resized", &error))?;
     }
     Ok(())

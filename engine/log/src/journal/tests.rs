@@ -9,8 +9,8 @@ mod torn;
 mod writing;
 
 use bytes::Bytes;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::{GroupId, Lsn, ShardId};
 use std::future::Future;
 use std::pin::Pin;
@@ -41,10 +41,10 @@ fn small() -> JournalSpec {
 /// Runs one core and returns what its main returned; `None` when it was stopped before.
 fn run<T: Send + 'static, F: Future<Output = T> + 'static>(
     machine: MemMachine,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) -> Option<T> {
     let (tx, rx) = mpsc::channel();
-    let main = move |host| async move { tx.send(main(host).await).expect("the test waits") };
+    let main = move |backend| async move { tx.send(main(backend).await).expect("the test waits") };
     machine.run(vec![main]).expect("the run ends");
     rx.try_recv().ok()
 }
@@ -52,13 +52,13 @@ fn run<T: Send + 'static, F: Future<Output = T> + 'static>(
 /// Formats a journal.
 fn formatted(world: &MemWorld, spec: &JournalSpec) {
     let spec = spec.clone();
-    let main = |host: MemHost| async move {
+    let main = |backend: MemBackend| async move {
         let shard = spec.dir.parent().expect("a shard's directory");
-        host.create_dir_all(shard).await.expect("made");
+        backend.create_dir_all(shard).await.expect("made");
         for above in shard.ancestors().skip(1) {
-            host.sync_dir(above).await.expect("flushed");
+            backend.sync_dir(above).await.expect("flushed");
         }
-        format(&host, &spec, |_, _| {}).await
+        format(&backend, &spec, |_, _| {}).await
     };
     run(MemMachine::new(world.clone(), 1), main).expect("it ends").expect("a new directory is formatted");
 }
@@ -68,16 +68,17 @@ type Writer = Pin<Box<dyn Future<Output = flumen_model::Result<()>>>>;
 
 /// Scans and opens, and starts the writer; acks go to `acked`.
 async fn opened(
-    host: &MemHost,
+    backend: &MemBackend,
     spec: &JournalSpec,
     acked: mpsc::Sender<Durable>,
-) -> (Rc<Journal<MemHost>>, Writer) {
-    let report = scan(host, spec, &mut Seen::default()).await.expect("the journal is there");
-    let journal = Rc::new(Journal::open(host, spec.clone(), &report).await.expect("a fresh file is begun"));
+) -> (Rc<Journal<MemBackend>>, Writer) {
+    let report = scan(backend, spec, &mut Seen::default()).await.expect("the journal is there");
+    let journal =
+        Rc::new(Journal::open(backend, spec.clone(), &report).await.expect("a fresh file is begun"));
     let writing = Rc::clone(&journal);
     // A test that does not care has dropped the other end.
     let on_durable = move |durable| acked.send(durable).unwrap_or_default();
-    let writer = host.spawn(async move { writing.run_writer(on_durable).await });
+    let writer = backend.spawn(async move { writing.run_writer(on_durable).await });
     (journal, Box::pin(writer))
 }
 

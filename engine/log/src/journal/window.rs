@@ -2,7 +2,7 @@
 //! that checksums, not errors, decide what is lost.
 
 use bytes::{Bytes, BytesMut};
-use flumen_io::{File, Host};
+use flumen_io::{File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,20 +16,26 @@ const READ_BYTES: u64 = 1024 * 1024;
 const READS_AHEAD: usize = 2;
 
 /// A window that moves over a file.
-pub(crate) struct Window<H: Host> {
-    host: H,
-    file: H::File,
+pub(crate) struct Window<B: IoBackend> {
+    backend: B,
+    file: B::File,
     bytes: Bytes,
     next: u64,
     end: u64,
     reads: VecDeque<Pin<Box<dyn Future<Output = Bytes>>>>,
 }
 
-impl<H: Host> Window<H> {
+impl<B: IoBackend> Window<B> {
     /// A window over `[from, end)`, both whole blocks.
-    pub(crate) fn new(host: &H, file: H::File, from: u64, end: u64) -> Window<H> {
-        let mut window =
-            Window { host: host.clone(), file, bytes: Bytes::new(), next: from, end, reads: VecDeque::new() };
+    pub(crate) fn new(backend: &B, file: B::File, from: u64, end: u64) -> Window<B> {
+        let mut window = Window {
+            backend: backend.clone(),
+            file,
+            bytes: Bytes::new(),
+            next: from,
+            end,
+            reads: VecDeque::new(),
+        };
         window.read_ahead();
         window
     }
@@ -71,15 +77,15 @@ impl<H: Host> Window<H> {
     fn read_ahead(&mut self) {
         while self.reads.len() < READS_AHEAD && self.next < self.end {
             let len = READ_BYTES.min(self.end - self.next);
-            let read = read_or_zeros::<H>(self.file.clone(), self.next, len as usize);
-            self.reads.push_back(Box::pin(self.host.spawn(read)));
+            let read = read_or_zeros::<B>(self.file.clone(), self.next, len as usize);
+            self.reads.push_back(Box::pin(self.backend.spawn(read)));
             self.next += len;
         }
     }
 }
 
 /// Reads exactly `len` bytes; blocks that cannot be read, or lie past the end of the file, are zeros.
-pub(crate) async fn read_or_zeros<H: Host>(file: H::File, position: u64, len: usize) -> Bytes {
+pub(crate) async fn read_or_zeros<B: IoBackend>(file: B::File, position: u64, len: usize) -> Bytes {
     match file.read_at(position, len).await {
         Ok(bytes) if bytes.len() == len => bytes,
         Ok(short) => padded(&short, len),

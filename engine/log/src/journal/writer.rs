@@ -2,7 +2,7 @@
 //! gathered. A full write is built while the one before it is in flight. One write at a time, no timer on the way
 //! of an append, no retry: after a failed write nothing is ever acked again.
 
-use flumen_io::{Access, Buf, Durability, File, Host, Mono};
+use flumen_io::{Access, Buf, Durability, File, IoBackend, Mono};
 use flumen_model::node::limits::{BLOCK_BYTES, ORDINARY_BATCH_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Error, Lsn, Result};
 use std::cell::RefCell;
@@ -41,8 +41,8 @@ pub struct Durable {
 }
 
 /// The journal of one shard. Cheap calls on `&self`; share it with `Rc`.
-pub struct Journal<H: Host> {
-    pub(super) host: H,
+pub struct Journal<H: IoBackend> {
+    pub(super) backend: H,
     pub(super) spec: JournalSpec,
     pub(super) files: RefCell<Vec<Option<H::File>>>,
     pub(super) state: RefCell<State>,
@@ -98,15 +98,16 @@ struct Built<B> {
     mark: bool,
 }
 
-impl<H: Host> Journal<H> {
+impl<H: IoBackend> Journal<H> {
     /// Opens a scanned journal and begins a fresh file: nothing is ever written behind what a crash left.
     ///
     /// # Errors
     /// A file cannot be opened, or the fresh file's header cannot be written.
-    pub async fn open(host: &H, spec: JournalSpec, report: &ScanReport) -> Result<Journal<H>> {
+    pub async fn open(backend: &H, spec: JournalSpec, report: &ScanReport) -> Result<Journal<H>> {
         spec.check();
         let mut files = Vec::new();
-        for (slot, file) in scan::open_files(host, &spec, Access { create: false, ..Access::DURABLE }).await?
+        for (slot, file) in
+            scan::open_files(backend, &spec, Access { create: false, ..Access::DURABLE }).await?
         {
             files.resize_with(files.len().max(slot + 1), || None);
             files[slot] = Some(file);
@@ -128,8 +129,12 @@ impl<H: Host> Journal<H> {
             closing: false,
             failed: None,
         };
-        let journal =
-            Journal { host: host.clone(), spec, files: RefCell::new(files), state: RefCell::new(state) };
+        let journal = Journal {
+            backend: backend.clone(),
+            spec,
+            files: RefCell::new(files),
+            state: RefCell::new(state),
+        };
         journal.begin_file().await?;
         Ok(journal)
     }
@@ -215,7 +220,7 @@ impl<H: Host> Journal<H> {
                     Work::Write => {
                         if self.state.borrow().queue.fills(LONG_BYTES) {
                             // Whoever was just told of an ack goes first.
-                            self.host.yield_now().await;
+                            self.backend.yield_now().await;
                         }
                         self.write_next(&mut desk, false, &mut on_durable).await
                     }
@@ -246,7 +251,7 @@ impl<H: Host> Journal<H> {
         let wants_mark = self.state.borrow().wants_mark();
         let mut idle = pin!(async {
             match wants_mark {
-                true => self.host.sleep(self.spec.mark_idle).await,
+                true => self.backend.sleep(self.spec.mark_idle).await,
                 false => std::future::pending().await,
             }
         });
@@ -290,7 +295,7 @@ impl<H: Host> Journal<H> {
         let measured = desk.builder.measure(&desk.frames);
         let bytes = measured.next_multiple_of(BLOCK_BYTES);
         let target = self.state.borrow_mut().ring.place(bytes as u64);
-        let mut buf = self.host.buf_to_fill(bytes);
+        let mut buf = self.backend.buf_to_fill(bytes);
         desk.builder.fill(buf.bytes_mut(), &desk.frames, target.lsn, target.seed);
         let frames = desk.frames.len() as u64 - u64::from(mark);
         // The payloads are in the buffer: let go of them before the wait.
@@ -309,7 +314,7 @@ impl<H: Host> Journal<H> {
         let bytes = buf.bytes().len();
         let mut write = pin!(self.file(target.slot).write_at(buf, target.place, durability));
         let mut next = None;
-        let began = self.host.now();
+        let began = self.backend.now();
         self.state.borrow_mut().writing_since = Some(began);
         let (result, _) = poll_fn(|cx| {
             let written = write.as_mut().poll(cx);
@@ -319,7 +324,7 @@ impl<H: Host> Journal<H> {
             written
         })
         .await;
-        let took = self.host.now().since(began);
+        let took = self.backend.now().since(began);
         {
             let state = &mut *self.state.borrow_mut();
             state.writing = false;
@@ -335,7 +340,7 @@ impl<H: Host> Journal<H> {
     /// How long the device has been busy with one write.
     pub fn writing_for(&self) -> Duration {
         let since = self.state.borrow().writing_since;
-        since.map_or(Duration::ZERO, |since| self.host.now().since(since))
+        since.map_or(Duration::ZERO, |since| self.backend.now().since(since))
     }
 
     /// Builds the next write when a full one has gathered; else asks to be woken then.

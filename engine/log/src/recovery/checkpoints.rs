@@ -10,7 +10,7 @@ use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
 use crate::shard_log::{ShardLogSpec, join_parts};
 use crate::ways;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Lsn, Offset, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -168,13 +168,13 @@ impl<'a, R: Replay> Survey<'a, R> {
 
 /// A partition's segments as of its checkpoint. `log_start` is the highest that was asked for since: what lay below it then
 /// may be deleted.
-pub(super) fn restore_segments<H: Host>(
+pub(super) fn restore_segments<B: IoBackend>(
     spec: &ShardLogSpec,
-    open_files: &Rc<OpenFiles<H>>,
+    open_files: &Rc<OpenFiles<B>>,
     id: GroupId,
     state: &GroupState,
     log_start: Offset,
-) -> Result<Segments<H>> {
+) -> Result<Segments<B>> {
     let segments_spec = SegmentsSpec {
         dir: spec.partition_dir(state.topic, state.partition),
         seed: spec.segment_seed(id),

@@ -6,11 +6,11 @@ use super::replaying::Replaying;
 use crate::group_state::Damaged;
 use crate::journal::{Damage, DamageOwners, FrameKind, Owner};
 use crate::ways;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::GroupId;
 use std::collections::BTreeSet;
 
-impl<H: Host, R: Replay> Replayer<'_, H, R> {
+impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Holds the scan's damage against what was put back: a group is whole when its checkpoint lies behind the
     /// damage, or entries and hard state behind it follow on without a gap. Where others vote, entries prove nothing of what
     /// was before them: the damage may have replaced what is there.
@@ -65,7 +65,7 @@ impl<H: Host, R: Replay> Replayer<'_, H, R> {
         }
     }
 
-    fn suspect(id: GroupId, group: &Replaying<H>, damage: &Damage) {
+    fn suspect(id: GroupId, group: &Replaying<B>, damage: &Damage) {
         if group.log.damaged().is_none() {
             let from = group.log.high_watermark();
             group.log.set_damaged(Some(Damaged { from, to: from }));

@@ -9,7 +9,7 @@ use crate::journal::{Frame, FrameKind, ScannedFrame};
 use crate::reference::{Reference, Spot};
 use crate::segment::SegmentDamage;
 use crate::ways;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ pub(super) struct Unread {
     pub(super) damage: SegmentDamage,
 }
 
-impl<H: Host, R: Replay> Replayer<'_, H, R> {
+impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Puts a frame back that may be a reference.
     pub(super) async fn read_back(&mut self, ScannedFrame { lsn, mut frame }: ScannedFrame) -> Result<()> {
         let is_void = self.resets.get(&frame.group).is_some_and(|reset| reset.voids(lsn, &frame));
@@ -65,7 +65,7 @@ impl<H: Host, R: Replay> Replayer<'_, H, R> {
         if let Some(segments) = log.as_ref().and_then(|log| log.segments())
             && frame.kind == FrameKind::Reference
         {
-            match segments.read_back(&self.host, &decode(&frame)?, Offset(frame.base_offset)).await? {
+            match segments.read_back(&self.backend, &decode(&frame)?, Offset(frame.base_offset)).await? {
                 Ok(batch) => {
                     ways::take(ways::READ_BACK);
                     (frame.kind, frame.payload) = (FrameKind::Batch, batch);

@@ -13,21 +13,21 @@ use crate::segment::OpenFiles;
 use crate::shard_log::{RollLimits, ShardLogSpec};
 use crate::ways;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, GroupId, Lsn, Offset, Result};
 use flumen_replication::{Entry, EntryKind, Point};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The second pass: frames behind each group's checkpoint, in journal order.
-pub(super) struct Replayer<'a, H: Host, R: Replay> {
-    pub(super) host: H,
+pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
+    pub(super) backend: B,
     spec: ShardLogSpec,
-    pub(super) groups: BTreeMap<GroupId, Replaying<H>>,
+    pub(super) groups: BTreeMap<GroupId, Replaying<B>>,
     pub(super) resets: BTreeMap<GroupId, Reset>,
     pub(super) by_file: BTreeMap<u64, Vec<GroupId>>,
     pub(super) traces: Traces,
-    unspread: Vec<Rc<GroupLog<H>>>,
+    unspread: Vec<Rc<GroupLog<B>>>,
     /// The frames of a write with references, until they can be read back.
     waiting: Vec<ScannedFrame>,
     /// Why the reference that is being put back has no batch.
@@ -38,7 +38,7 @@ pub(super) struct Replayer<'a, H: Host, R: Replay> {
     replay: &'a mut R,
 }
 
-impl<H: Host, R: Replay> ScanVisitor for Replayer<'_, H, R> {
+impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
     fn file(&mut self, span: FileSpan) {
         self.file_seq = span.seq;
     }
@@ -68,11 +68,11 @@ impl<H: Host, R: Replay> ScanVisitor for Replayer<'_, H, R> {
     }
 }
 
-impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
+impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     pub(super) fn new(
-        host: H,
+        backend: B,
         spec: ShardLogSpec,
-        open_files: &Rc<OpenFiles<H>>,
+        open_files: &Rc<OpenFiles<B>>,
         (bases, resets): (BTreeMap<GroupId, Base>, BTreeMap<GroupId, Reset>),
         replay: &'a mut R,
     ) -> Result<Self> {
@@ -95,7 +95,7 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
         }
         let by_file = BTreeMap::new();
         Ok(Replayer {
-            host,
+            backend,
             spec,
             groups,
             resets,
@@ -249,7 +249,7 @@ impl<'a, H: Host, R: Replay> Replayer<'a, H, R> {
         for log in self.unspread.drain(..) {
             log.spread_queued.set(false);
             let segments = log.segments().expect("only data groups are queued");
-            match segments.spread(&self.host, true, roll).await {
+            match segments.spread(&self.backend, true, roll).await {
                 Ok(_) => {}
                 // A full disk is no reason not to come back: reads and deletes go on, and the journal still has it.
                 Err(error) if error.code == Code::DiskFull => {

@@ -6,7 +6,7 @@ use super::{RecoveredGroup, Replay};
 use crate::group_log::GroupLog;
 use crate::group_state::{Damaged, GroupState};
 use crate::ways;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::{GroupId, Lsn, Offset, Result};
 use flumen_replication::{Entry, EntryKind, HardState, Point, Restored};
@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// One group in the second pass.
-pub(super) struct Replaying<H: Host> {
-    pub(super) log: Rc<GroupLog<H>>,
+pub(super) struct Replaying<B: IoBackend> {
+    pub(super) log: Rc<GroupLog<B>>,
     pub(super) base: Lsn,
     /// The journal file where its checkpoint begins.
     pub(super) base_file_seq: u64,
@@ -33,9 +33,9 @@ pub(super) struct Replaying<H: Host> {
     trail: Trail,
 }
 
-impl<H: Host> Replaying<H> {
+impl<B: IoBackend> Replaying<B> {
     /// A group as its checkpoint at `base` left it.
-    pub(super) fn new(log: Rc<GroupLog<H>>, base: Lsn, base_file_seq: u64) -> Replaying<H> {
+    pub(super) fn new(log: Rc<GroupLog<B>>, base: Lsn, base_file_seq: u64) -> Replaying<B> {
         let commit = log.state().start.index.0;
         let is_alone = log.state().start.conf.is_sole_voter(log.state().replica);
         let trail = Trail::new(log.state().start.clone());
@@ -162,7 +162,7 @@ impl<H: Host> Replaying<H> {
         Restored { hard_state, applied, start, confs: Vec::new(), entries, terms, last }
     }
 
-    pub(super) fn finish(self) -> RecoveredGroup<H> {
+    pub(super) fn finish(self) -> RecoveredGroup<B> {
         let restored = self.log.damaged().is_none().then(|| self.restored());
         self.log.set_replayed(self.trail.into_entries());
         RecoveredGroup { log: self.log, restored }

@@ -14,7 +14,7 @@ use crate::shard_log::{LogEvents, RollLimits};
 use crate::superblock::{FORMAT_VERSION, Superblock};
 use bytes::{Bytes, BytesMut};
 use flumen_io::Machine;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, JOURNAL_FILES, Limits};
 use flumen_model::{PartitionNumber, ShardId, TopicId, UnixMillis};
@@ -79,11 +79,11 @@ impl Replay for Quiet {
 fn run<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     let (done, ended) = mpsc::channel();
-    let main = move |host| async move {
-        main(host).await;
+    let main = move |backend| async move {
+        main(backend).await;
         done.send(()).expect("the test waits");
     };
     MemMachine::new(world.clone(), seed).run(vec![main]).expect("the run ends");
@@ -113,17 +113,17 @@ fn write(offsets: std::ops::Range<u64>, commit: u64) -> Write {
     }
 }
 
-async fn formatted(host: &MemHost) {
-    formatted_as(host, &spec()).await;
+async fn formatted(backend: &MemBackend) {
+    formatted_as(backend, &spec()).await;
 }
 
-async fn formatted_as(host: &MemHost, spec: &ShardLogSpec) {
-    host.create_dir_all(&spec.dir).await.expect("made");
+async fn formatted_as(backend: &MemBackend, spec: &ShardLogSpec) {
+    backend.create_dir_all(&spec.dir).await.expect("made");
     // The directory is there after a power loss too.
     for dir in spec.dir.ancestors() {
-        host.sync_dir(dir).await.expect("flushed");
+        backend.sync_dir(dir).await.expect("flushed");
     }
-    journal::format(host, &spec.journal_spec(), |_, _| {}).await.expect("space");
+    journal::format(backend, &spec.journal_spec(), |_, _| {}).await.expect("space");
     let superblock = Superblock {
         sequence: 1,
         format_version: FORMAT_VERSION,
@@ -139,22 +139,22 @@ async fn formatted_as(host: &MemHost, spec: &ShardLogSpec) {
         created_ms: 0,
         member: None,
     };
-    superblock.create(host, DATA.as_ref()).await.expect("space");
+    superblock.create(backend, DATA.as_ref()).await.expect("space");
 }
 
-async fn opened(host: &MemHost) -> (Recovered<MemHost>, impl Future<Output = Result<()>> + use<'_>) {
-    let recovered = recover(host, spec(), &mut Quiet).await.expect("a sound directory");
+async fn opened(backend: &MemBackend) -> (Recovered<MemBackend>, impl Future<Output = Result<()>> + use<'_>) {
+    let recovered = recover(backend, spec(), &mut Quiet).await.expect("a sound directory");
     let log = recovered.log.clone();
-    let writer = host.spawn(async move { log.run_writer(Rc::new(Quiet)).await });
+    let writer = backend.spawn(async move { log.run_writer(Rc::new(Quiet)).await });
     (recovered, writer)
 }
 
 #[test]
 fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         // Ten are applied when the rot is noted, five more are acked, and nothing says that these are committed.
@@ -167,8 +167,8 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
         writer.await.expect("sound");
     });
     for seed in [2, 3] {
-        run(&world, seed, |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, seed, |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let group = &recovered.groups[0];
             assert!(group.restored.is_none(), "it neither leads nor votes");
             let log = group.log.clone();
@@ -176,7 +176,8 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
             assert_eq!(log.high_watermark(), Offset(15));
             let segments = log.segments().expect("a partition");
             let budget = ReadBudget::new(1 << 20, 1 << 17);
-            let read = segments.read(&host, &budget, Offset(0), Offset(15), 1 << 20).await.expect("intact");
+            let read =
+                segments.read(&backend, &budget, Offset(0), Offset(15), 1 << 20).await.expect("intact");
             let bytes: Vec<u8> = read.concat();
             let expected: Vec<u8> = (0..15).flat_map(|offset| entry(offset).data.to_vec()).collect();
             assert!(bytes == expected);
@@ -215,15 +216,15 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
     // A small one first; the large one's first parts then fit into the file, and its last do not.
     for small in [1 << 10, 1 << 20, 3 << 20] {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let (recovered, writer) = opened(&backend).await;
             let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
             let events: Rc<dyn LogEvents> = Rc::new(Large(10 << 20));
             for (done, events) in [(2, &Large(small) as &dyn LogEvents), (3, &*events)] {
                 recovered.log.checkpoint(&log, events).await.expect("space");
                 while recovered.log.stats().checkpoints < done {
-                    host.sleep(Duration::from_millis(1)).await;
+                    backend.sleep(Duration::from_millis(1)).await;
                 }
             }
             assert_eq!(recovered.log.journal().current_seq(), 2);
@@ -236,8 +237,8 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
             writer.await.expect("sound");
         });
         for seed in [2, 3] {
-            run(&world, seed, move |host| async move {
-                let (recovered, writer) = opened(&host).await;
+            run(&world, seed, move |backend| async move {
+                let (recovered, writer) = opened(&backend).await;
                 assert_eq!(recovered.groups.len(), 2, "behind one of {small} bytes");
                 let events: Rc<dyn LogEvents> = Rc::new(Quiet);
                 // Recovery knows as well where the checkpoint began.
@@ -255,9 +256,9 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
 fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
     let world = MemWorld::new();
     let other = GroupId(GROUP.0 + 1);
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         assert_eq!(recovered.traces.lost(GROUP, REPLICA, true), None, "nothing was ever born here");
         // As if the file with the birth had been freed too early.
         recovered.log.write(
@@ -269,8 +270,8 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let lost = recovered.traces.lost(GROUP, REPLICA, true).expect("its frames are there");
         assert_eq!((lost.end, lost.index_max), (Offset(10), Index(11)));
         assert_eq!(
@@ -282,8 +283,8 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 3, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 3, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group =
             recovered.groups.iter().find(|group| group.log.group() == GROUP).expect("it is there now");
         assert!(group.restored.is_none(), "it neither leads nor votes");
@@ -294,8 +295,8 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 4, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 4, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = recovered.groups.iter().find(|group| group.log.group() == GROUP).expect("it is there");
         assert!(group.restored.is_some() && group.log.damaged().is_none());
         assert_eq!(group.log.high_watermark(), Offset(10), "it goes on behind what was lost");
@@ -308,9 +309,9 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
 fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepted() {
     let world = MemWorld::new();
     let later = || Entry { term: Term(2), ..entry(2) };
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..2, 3));
         // As if the disk had swallowed the write of the new term.
@@ -319,8 +320,8 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         assert!(group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(2), to: Offset(2) }));
@@ -329,8 +330,8 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 3, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 3, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let restored = recovered.groups[0].restored.clone().expect("it leads again");
         assert_eq!((restored.check(), restored.hard_state.term), (Ok(()), Term(2)));
         assert_eq!(recovered.groups[0].log.high_watermark(), Offset(3), "what is there stays");
@@ -348,9 +349,9 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
         offsets.map(|offset| entry_of(offset, &value(offset))).collect()
     };
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         let segments = log.segments().expect("a partition");
         let take = |number, entries: Vec<Entry>| {
@@ -363,24 +364,24 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
         take(2, entries(SMALL..130));
         // By the topic's own limits the checkpoint's active segment takes nothing more.
         let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
-        segments.spread(&host, true, roll).await.expect("space");
+        segments.spread(&backend, true, roll).await.expect("space");
         let data = Bytes::copy_from_slice(&SMALL.to_le_bytes());
         take(3, vec![Entry { index: Index(132), term: Term(1), kind: EntryKind::Command, data }]);
         log.move_log_start(Offset(SMALL));
-        segments.trim(&host, Offset(SMALL)).await.expect("deletes");
+        segments.trim(&backend, Offset(SMALL)).await.expect("deletes");
         assert_eq!(segments.start_offset(), Offset(SMALL));
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let log = &recovered.groups[0].log;
         let segments = log.segments().expect("a partition");
-        segments.trim(&host, log.log_start()).await.expect("deletes");
+        segments.trim(&backend, log.log_start()).await.expect("deletes");
         segments.evict(usize::MAX);
         let budget = ReadBudget::new(1 << 20, 1 << 17);
         let (small, end) = (Offset(SMALL), Offset(SMALL + 1));
-        let read = segments.read(&host, &budget, small, end, 1).await.expect("it is not damaged");
+        let read = segments.read(&backend, &budget, small, end, 1).await.expect("it is not damaged");
         assert_eq!(read.concat(), entries(SMALL..SMALL + 1)[0].data);
         recovered.log.close();
         writer.await.expect("sound");
@@ -390,9 +391,9 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
 #[test]
 fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         // As if the disk had lost the last two for one start, and shown them again at the next.
@@ -401,8 +402,8 @@ fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         assert!(group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(5), to: Offset(5) }));

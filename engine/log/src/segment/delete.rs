@@ -4,7 +4,7 @@
 
 use super::files::{FileKind, OpenFiles, path, write_failed};
 use super::segments::Segments;
-use flumen_io::{File, Host, PathKind};
+use flumen_io::{File, IoBackend, PathKind};
 use flumen_model::Result;
 use std::collections::BTreeSet;
 use std::io;
@@ -18,14 +18,14 @@ const SHRINK_BYTES: u64 = 16 << 20;
 const SHRINK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Removes a file, in steps when it is big. A missing one is fine.
-pub(super) async fn remove_file<H: Host>(host: &H, files: &OpenFiles<H>, path: &Path) -> Result<()> {
-    let result = match files.insist(host, || host.path_kind(path)).await {
-        Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(host, files, path, size).await,
+pub(super) async fn remove_file<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> Result<()> {
+    let result = match files.insist(backend, || backend.path_kind(path)).await {
+        Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path, size).await,
         Ok(_) => Ok(()),
         Err(error) => Err(error),
     };
     let result = match result {
-        Ok(()) => files.insist(host, || host.remove_file(path)).await,
+        Ok(()) => files.insist(backend, || backend.remove_file(path)).await,
         Err(error) => Err(error),
     };
     match result {
@@ -34,33 +34,38 @@ pub(super) async fn remove_file<H: Host>(host: &H, files: &OpenFiles<H>, path: &
     }
 }
 
-async fn shrink<H: Host>(host: &H, files: &OpenFiles<H>, path: &Path, mut size: u64) -> io::Result<()> {
-    let file = files.insist(host, || host.open(path, FileKind::WRITE_EXISTING)).await?;
+async fn shrink<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
+    path: &Path,
+    mut size: u64,
+) -> io::Result<()> {
+    let file = files.insist(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
     while size > SHRINK_BYTES {
         size -= SHRINK_BYTES;
-        files.insist(host, || file.truncate(size)).await?;
-        host.sleep(SHRINK_PAUSE).await;
+        files.insist(backend, || file.truncate(size)).await?;
+        backend.sleep(SHRINK_PAUSE).await;
     }
     Ok(())
 }
 
 /// Removes a directory with all it holds. A missing one is fine.
-async fn remove_tree<H: Host>(host: &H, files: &OpenFiles<H>, root: &Path) -> Result<()> {
+async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Path) -> Result<()> {
     let mut todo = vec![(root.to_owned(), false)];
     while let Some((path, emptied)) = todo.pop() {
         if emptied {
-            let removed = files.insist(host, || host.remove_dir(&path)).await;
+            let removed = files.insist(backend, || backend.remove_dir(&path)).await;
             if let Err(error) = removed.or_else(missing_is_fine) {
                 return Err(write_failed(&path, "delete", &error));
             }
             continue;
         }
-        match files.insist(host, || host.path_kind(&path)).await {
+        match files.insist(backend, || backend.path_kind(&path)).await {
             Ok(PathKind::Directory) => {
                 todo.push((path.clone(), true));
-                todo.extend(list(host, files, &path).await?.into_iter().map(|entry| (entry, false)));
+                todo.extend(list(backend, files, &path).await?.into_iter().map(|entry| (entry, false)));
             }
-            _ => remove_file(host, files, &path).await?,
+            _ => remove_file(backend, files, &path).await?,
         }
     }
     Ok(())
@@ -71,8 +76,12 @@ fn missing_is_fine(error: io::Error) -> io::Result<()> {
 }
 
 /// The entries of a directory; none when it is missing.
-pub(crate) async fn list<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path) -> Result<Vec<PathBuf>> {
-    match files.insist(host, || host.list_dir(dir)).await {
+pub(crate) async fn list<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
+    dir: &Path,
+) -> Result<Vec<PathBuf>> {
+    match files.insist(backend, || backend.list_dir(dir)).await {
         Ok(entries) => Ok(entries),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(write_failed(dir, "list", &error)),
@@ -82,36 +91,41 @@ pub(crate) async fn list<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path) ->
 /// Moves a directory of segments (a partition's, or a topic's with all its partitions) into `trash`, durably, and
 /// then removes it at a gentle pace. A missing directory is fine: so it may be repeated. What a crash leaves in
 /// the trash, [`empty_trash`] removes.
-pub async fn delete_all<H: Host>(host: &H, files: &OpenFiles<H>, dir: &Path, trash: &Path) -> Result<()> {
-    match move_to_trash(host, files, dir, trash).await? {
-        Some(doomed) => remove_tree(host, files, &doomed).await,
+pub async fn delete_all<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
+    dir: &Path,
+    trash: &Path,
+) -> Result<()> {
+    match move_to_trash(backend, files, dir, trash).await? {
+        Some(doomed) => remove_tree(backend, files, &doomed).await,
         None => Ok(()),
     }
 }
 
 /// The first half of [`delete_all`]. Returns where the directory is now, if there was one.
-pub async fn move_to_trash<H: Host>(
-    host: &H,
-    files: &OpenFiles<H>,
+pub async fn move_to_trash<B: IoBackend>(
+    backend: &B,
+    files: &OpenFiles<B>,
     dir: &Path,
     trash: &Path,
 ) -> Result<Option<PathBuf>> {
-    match files.insist(host, || host.path_kind(dir)).await {
+    match files.insist(backend, || backend.path_kind(dir)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(write_failed(dir, "look at", &error)),
         Ok(_) => {}
     }
-    let made = files.insist(host, || host.create_dir_all(trash)).await;
+    let made = files.insist(backend, || backend.create_dir_all(trash)).await;
     made.map_err(|error| write_failed(trash, "create", &error))?;
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
-    let doomed = trash.join(format!("{name}-{:016x}", host.entropy()));
-    match files.insist(host, || host.rename(dir, &doomed)).await {
+    let doomed = trash.join(format!("{name}-{:016x}", backend.entropy()));
+    match files.insist(backend, || backend.rename(dir, &doomed)).await {
         // Somebody else deletes it at the same time, and has been faster.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         moved => moved.map_err(|error| write_failed(dir, "move to the trash", &error))?,
     }
     for changed in [Some(trash), dir.parent(), trash.parent()].into_iter().flatten() {
-        let flushed = files.sync_dir(host, changed).await;
+        let flushed = files.sync_dir(backend, changed).await;
         flushed.map_err(|error| write_failed(changed, "make durable", &error))?;
     }
     Ok(Some(doomed))
@@ -119,27 +133,27 @@ pub async fn move_to_trash<H: Host>(
 
 /// Removes what deletions that a crash cut short have left in the trash. For boot: the trash is made here, while
 /// there is room for a directory, so that a deletion on a disk without a free block can give room.
-pub async fn empty_trash<H: Host>(host: &H, files: &OpenFiles<H>, trash: &Path) -> Result<()> {
-    if let Err(error) = files.insist(host, || host.create_dir_all(trash)).await {
+pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash: &Path) -> Result<()> {
+    if let Err(error) = files.insist(backend, || backend.create_dir_all(trash)).await {
         tracing::warn!(dir = %trash.display(), %error, "the trash cannot be made yet: deletions will try again");
     }
-    for entry in list(host, files, trash).await? {
-        remove_tree(host, files, &entry).await?;
+    for entry in list(backend, files, trash).await? {
+        remove_tree(backend, files, &entry).await?;
     }
     Ok(())
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash or of a fill that
     /// failed. At boot it comes after [`Segments::trim`]. What the journal refers to stays.
-    pub async fn remove_orphans(&self, host: &H) -> Result<()> {
+    pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
         let _turn = self.turn.enter(1).await;
         if self.part.borrow().is_some() || self.inner().retired {
             // Some are no leftovers, or another replica's by now: all of them stay until the next boot.
             return Ok(());
         }
         let (dir, files) = (&self.spec.dir, &self.spec.open_files);
-        let entries = list(host, files, dir).await?;
+        let entries = list(backend, files, dir).await?;
         let known: BTreeSet<PathBuf> = {
             let inner = self.inner();
             let sealed = inner.sealed.iter().map(|segment| segment.base_offset);
@@ -152,7 +166,7 @@ impl<H: Host> Segments<H> {
                 .collect()
         };
         for orphan in entries.iter().filter(|entry| !known.contains(*entry)) {
-            remove_tree(host, files, orphan).await?;
+            remove_tree(backend, files, orphan).await?;
         }
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! The segments that retention may delete, by age and by size. Records without a timestamp never expire by age.
 
 use super::segments::Segments;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Offset, UnixMillis};
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// The end of the oldest whole segments that lie below `limit` and have only timestamps before `cutoff`. The active
     /// segment counts only if all batches are expired; the next batch then starts a new one.
     pub fn expired_by_age(&self, cutoff: UnixMillis, limit: Offset) -> Option<Offset> {

@@ -7,7 +7,7 @@ use super::names::Flushes;
 use super::room::Shortage;
 use super::spares::Spares;
 use crate::shortage::{Lack, Refusal};
-use flumen_io::{Access, Host};
+use flumen_io::{Access, IoBackend};
 use flumen_model::{Code, Error};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -56,8 +56,8 @@ type BlockKey = (u64, u64, u32);
 
 /// Open segment files and index blocks of one shard, shared by its partitions. Bounded by
 /// [`flumen_model::node::limits::Limits::open_segments_max`] files and as many blocks of 4 KiB.
-pub struct OpenFiles<H: Host> {
-    files: RefCell<Lru<FileKey, H::File>>,
+pub struct OpenFiles<B: IoBackend> {
+    files: RefCell<Lru<FileKey, B::File>>,
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,
     next_owner: Cell<u64>,
     open_max: usize,
@@ -68,9 +68,9 @@ pub struct OpenFiles<H: Host> {
     pub(super) flush_failed: Cell<bool>,
 }
 
-impl<H: Host> OpenFiles<H> {
+impl<B: IoBackend> OpenFiles<B> {
     /// An empty set of at most `open_max` files.
-    pub fn new(open_max: usize) -> OpenFiles<H> {
+    pub fn new(open_max: usize) -> OpenFiles<B> {
         OpenFiles {
             files: RefCell::new(Lru::new(open_max)),
             blocks: RefCell::new(Lru::new(open_max)),
@@ -113,12 +113,12 @@ impl<H: Host> OpenFiles<H> {
     }
 
     /// The open file, if it is.
-    pub(crate) fn get(&self, owner: u64, base_offset: u64, kind: FileKind) -> Option<H::File> {
+    pub(crate) fn get(&self, owner: u64, base_offset: u64, kind: FileKind) -> Option<B::File> {
         self.files.borrow_mut().get((owner, base_offset, kind)).cloned()
     }
 
     /// Keeps a file open.
-    pub(crate) fn put(&self, owner: u64, base_offset: u64, kind: FileKind, file: H::File) {
+    pub(crate) fn put(&self, owner: u64, base_offset: u64, kind: FileKind, file: B::File) {
         // What falls out closes its descriptor: not while the set is borrowed.
         let fallen = self.files.borrow_mut().put((owner, base_offset, kind), file);
         drop(fallen);

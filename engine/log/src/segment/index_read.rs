@@ -9,29 +9,29 @@ use super::segments::Segments;
 use super::view::{EntryAt, View};
 use crate::stubborn;
 use bytes::Bytes;
-use flumen_io::{Access, Host};
+use flumen_io::{Access, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::rc::Rc;
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// The index entry of a chunk.
-    pub(super) async fn entry(&self, host: &H, view: &View, chunk: u32) -> Checked<IndexEntry> {
+    pub(super) async fn entry(&self, backend: &B, view: &View, chunk: u32) -> Checked<IndexEntry> {
         match view.entry_at(self.spec.seed, chunk) {
             EntryAt::Memory(entry) => Ok(entry),
-            EntryAt::Block(block) => Ok(self.index_block(host, view, block).await?.entry(chunk)),
+            EntryAt::Block(block) => Ok(self.index_block(backend, view, block).await?.entry(chunk)),
         }
     }
 
     /// Where a batch begins from which the one that contains `offset`, or the first behind it, is near.
-    pub(super) async fn position_near(&self, host: &H, view: &View, offset: u64) -> Checked<u64> {
+    pub(super) async fn position_near(&self, backend: &B, view: &View, offset: u64) -> Checked<u64> {
         let relative = u32::try_from(offset.saturating_sub(view.base_offset())).unwrap_or(u32::MAX);
         // The last chunk whose first offset is not above: everything before it lies below.
         let (mut low, mut high) = (0, view.entry_count());
         let mut position = 0;
         while low < high {
             let middle = low + (high - low) / 2;
-            let entry = self.entry(host, view, middle).await?;
+            let entry = self.entry(backend, view, middle).await?;
             if entry.first_offset() <= relative {
                 position = entry.position();
                 low = middle + 1;
@@ -43,12 +43,12 @@ impl<H: Host> Segments<H> {
     }
 
     /// A block of the index file.
-    pub(super) async fn index_block(&self, host: &H, view: &View, block: u32) -> Checked<Rc<IndexBlock>> {
+    pub(super) async fn index_block(&self, backend: &B, view: &View, block: u32) -> Checked<Rc<IndexBlock>> {
         let base_offset = view.base_offset();
         if let Some(known) = self.spec.open_files.block(self.owner, base_offset, block) {
             return Ok(known);
         }
-        let file = self.index_file(host, view).await?;
+        let file = self.index_file(backend, view).await?;
         let position = block_position(block);
         let bytes = self.index_bytes(&file, base_offset, position).await?;
         let seed = SegmentSeed::new(self.spec.seed, base_offset);
@@ -64,7 +64,7 @@ impl<H: Host> Segments<H> {
     /// One block of an index file, whole.
     pub(super) async fn index_bytes(
         &self,
-        file: &H::File,
+        file: &B::File,
         base_offset: u64,
         position: u64,
     ) -> Checked<Bytes> {
@@ -78,13 +78,13 @@ impl<H: Host> Segments<H> {
     }
 
     /// The index file, its header checked.
-    pub(super) async fn index_file(&self, host: &H, view: &View) -> Checked<H::File> {
+    pub(super) async fn index_file(&self, backend: &B, view: &View) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
             return Ok(file);
         }
         let path = self.path(base_offset, FileKind::Index);
-        let file = self.open_to_read(host, &path, view).await?;
+        let file = self.open_to_read(backend, &path, view).await?;
         let header = self.index_bytes(&file, base_offset, 0).await?;
         let seed = SegmentSeed::new(self.spec.seed, base_offset);
         check_header(&header, seed, base_offset).map_err(|what| Fault::new(&path, 0, what))?;
@@ -93,19 +93,19 @@ impl<H: Host> Segments<H> {
     }
 
     /// The file of batches.
-    pub(super) async fn log_file(&self, host: &H, view: &View) -> Checked<H::File> {
+    pub(super) async fn log_file(&self, backend: &B, view: &View) -> Checked<B::File> {
         let base_offset = view.base_offset();
         if let Some(file) = self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             return Ok(file);
         }
         let path = self.path(base_offset, FileKind::Log);
-        let file = self.open_to_read(host, &path, view).await?;
+        let file = self.open_to_read(backend, &path, view).await?;
         self.spec.open_files.put(self.owner, base_offset, FileKind::Log, file.clone());
         Ok(file)
     }
 
-    async fn open_to_read(&self, host: &H, path: &Path, view: &View) -> Checked<H::File> {
-        let opened = self.spec.open_files.ask(host, || host.open(path, access(view))).await;
+    async fn open_to_read(&self, backend: &B, path: &Path, view: &View) -> Checked<B::File> {
+        let opened = self.spec.open_files.ask(backend, || backend.open(path, access(view))).await;
         opened.map_err(|error| Fault::read(path, 0, &error))
     }
 }

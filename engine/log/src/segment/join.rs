@@ -2,11 +2,11 @@
 //! directory, and take their place in the list once they are durable. What is there already is never written again.
 
 use super::segments::{Segments, SegmentsSpec};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Notes which ranges are missing: a segment ends in front of each, so that they fit in later.
     pub fn set_missing(&self, missing: &[(Offset, Offset)]) {
         let cuts = &mut self.inner_mut().cuts;
@@ -15,7 +15,7 @@ impl<H: Host> Segments<H> {
     }
 
     /// Begins a part: segments for missing records. One at a time; it ends with [`Segments::end_part`].
-    pub async fn begin_part(&self) -> Rc<Segments<H>> {
+    pub async fn begin_part(&self) -> Rc<Segments<B>> {
         // Not while files that belong to nobody are looked for.
         let _turn = self.turn.enter(1).await;
         let SegmentsSpec { dir, seed, open_files } = &self.spec;
@@ -35,7 +35,7 @@ impl<H: Host> Segments<H> {
     ///
     /// # Errors
     /// [`Code::DiskFull`] while not all is spread, or what the disk says.
-    pub async fn finish(&self, host: &H) -> Result<()> {
+    pub async fn finish(&self, backend: &B) -> Result<()> {
         {
             let _turn = self.turn.enter(1).await;
             self.check_failed()?;
@@ -48,13 +48,13 @@ impl<H: Host> Segments<H> {
                     "some records are in no segment yet, for lack of space",
                 ));
             }
-            self.seal_active(host).await?;
+            self.seal_active(backend).await?;
         }
-        self.sync(host).await
+        self.sync(backend).await
     }
 
     /// Takes over the segments of a finished part; false while batches from before it are in no segment yet.
-    pub async fn join(&self, host: &H, part: &Segments<H>) -> Result<bool> {
+    pub async fn join(&self, backend: &B, part: &Segments<B>) -> Result<bool> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         if self.inner().retired {
@@ -66,7 +66,7 @@ impl<H: Host> Segments<H> {
             return Ok(false);
         }
         if self.inner().active.as_ref().is_some_and(|active| is_older(active.base_offset)) {
-            self.seal_active(host).await?;
+            self.seal_active(backend).await?;
         }
         let inner = &mut *self.inner_mut();
         let joined = std::mem::take(&mut part.inner_mut().sealed);

@@ -11,7 +11,7 @@ use super::seed::SegmentSeed;
 use super::segments::Segments;
 use super::walk::place_of;
 use crc32c::crc32c_append;
-use flumen_io::{Access, Buf, Durability, File, Host};
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use std::collections::BTreeMap;
@@ -124,11 +124,11 @@ impl Footer {
     }
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Writes the index of a sealed segment, under another name first. The caller has the turn.
     pub(super) async fn write_patched(
         &self,
-        host: &H,
+        backend: &B,
         segment: &SealedSegment,
         patch: &Patch,
     ) -> Checked<()> {
@@ -138,16 +138,16 @@ impl<H: Host> Segments<H> {
         let failed =
             |error: io::Error| Fault::new(&new, 0, format_args!("the index cannot be written ({error})"));
         let files = &self.spec.open_files;
-        let file = files.insist(host, || host.open(&new, Access::WRITE)).await.map_err(failed)?;
-        let mut buf = host.buf_to_fill(index.len());
+        let file = files.insist(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
+        let mut buf = backend.buf_to_fill(index.len());
         buf.bytes_mut().copy_from_slice(&index);
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
-        files.insist(host, || file.truncate(index.len() as u64)).await.map_err(failed)?;
+        files.insist(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
         let path = self.path(base_offset, FileKind::Index);
-        files.insist(host, || host.rename(&new, &path)).await.map_err(failed)?;
+        files.insist(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
         files.forget(self.owner, base_offset);
         self.inner_mut().dirty.retain(|dirty| *dirty != (base_offset, FileKind::Index));
-        files.sync_dir(host, &self.spec.dir).await.map_err(failed)
+        files.sync_dir(backend, &self.spec.dir).await.map_err(failed)
     }
 }

@@ -9,7 +9,7 @@ use super::segments::Segments;
 use super::view::View;
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use flumen_io::{File, Host};
+use flumen_io::{File, IoBackend};
 use flumen_model::node::limits::CHUNK_BYTES;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -28,9 +28,9 @@ struct Request {
 }
 
 /// The pieces of one segment.
-pub(crate) struct Pieces<'a, H: Host> {
-    segments: &'a Segments<H>,
-    host: &'a H,
+pub(crate) struct Pieces<'a, B: IoBackend> {
+    segments: &'a Segments<B>,
+    backend: &'a B,
     budget: &'a ReadBudget,
     view: &'a View,
     /// The next byte to hand out.
@@ -45,23 +45,23 @@ pub(crate) struct Pieces<'a, H: Host> {
     failed: Option<Fault>,
 }
 
-impl<'a, H: Host> Pieces<'a, H> {
+impl<'a, B: IoBackend> Pieces<'a, B> {
     /// The pieces from `position` on; about `bytes` of them are wanted. A long read adds what precedes the first
     /// wanted batch in its chunk.
     pub(crate) fn new(
-        segments: &'a Segments<H>,
-        host: &'a H,
+        segments: &'a Segments<B>,
+        backend: &'a B,
         budget: &'a ReadBudget,
         view: &'a View,
         position: u64,
         bytes: usize,
-    ) -> Pieces<'a, H> {
+    ) -> Pieces<'a, B> {
         let skipped = if bytes as u64 > CHUNK { CHUNK } else { 0 };
         let ahead_to = position.saturating_add(bytes as u64 + skipped);
         let next = position - position % CHUNK;
         Pieces {
             segments,
-            host,
+            backend,
             budget,
             view,
             position,
@@ -120,12 +120,12 @@ impl<'a, H: Host> Pieces<'a, H> {
         let first = (start / CHUNK) as u32;
         let mut expected = Vec::with_capacity(len.div_ceil(CHUNK_BYTES));
         for chunk in first..first + len.div_ceil(CHUNK_BYTES) as u32 {
-            expected.push(self.segments.entry(self.host, self.view, chunk).await?.chunk_crc());
+            expected.push(self.segments.entry(self.backend, self.view, chunk).await?.chunk_crc());
         }
         let base_offset = self.view.base_offset();
         let read = VerifiedRead {
-            host: self.host.clone(),
-            file: self.segments.log_file(self.host, self.view).await?,
+            backend: self.backend.clone(),
+            file: self.segments.log_file(self.backend, self.view).await?,
             budget: self.budget.clone(),
             seed: SegmentSeed::new(self.segments.spec.seed, base_offset),
             path: Rc::new(self.segments.path(base_offset, FileKind::Log)),
@@ -133,14 +133,14 @@ impl<'a, H: Host> Pieces<'a, H> {
             len,
             expected,
         };
-        Ok(Request { start, done: Box::pin(self.host.spawn(read.run())) })
+        Ok(Request { start, done: Box::pin(self.backend.spawn(read.run())) })
     }
 }
 
 /// One request to the device and the checksums that its chunks must have.
-struct VerifiedRead<H: Host> {
-    host: H,
-    file: H::File,
+struct VerifiedRead<B: IoBackend> {
+    backend: B,
+    file: B::File,
     budget: ReadBudget,
     seed: SegmentSeed,
     path: Rc<PathBuf>,
@@ -149,7 +149,7 @@ struct VerifiedRead<H: Host> {
     expected: Vec<u32>,
 }
 
-impl<H: Host> VerifiedRead<H> {
+impl<B: IoBackend> VerifiedRead<B> {
     async fn run(self) -> Verified {
         let permit = self.budget.take(self.len).await;
         let read = match self.budget.is_idle {
@@ -158,7 +158,7 @@ impl<H: Host> VerifiedRead<H> {
         };
         drop(permit);
         // Those that wait for the permit go to the device first.
-        self.host.yield_now().await;
+        self.backend.yield_now().await;
         match read {
             Ok(bytes) => self.verify(bytes),
             Err(error) => (Bytes::new(), Some(Fault::read(&self.path, self.start, &error))),

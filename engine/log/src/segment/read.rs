@@ -9,13 +9,13 @@ use super::pieces::Pieces;
 use super::segments::Segments;
 use super::view::View;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result};
 use std::cell::Cell;
 use std::ops::Range;
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Whole batches from the one that contains `from` (or the first behind it) up to the exclusive `end`, at most
     /// the high watermark: at least one when there is one, however large, then as many as stay within `bytes_max`
     /// and in one segment. Each of the returned buffers is a run of whole batches. Empty at the end.
@@ -25,7 +25,7 @@ impl<H: Host> Segments<H> {
     /// batch at `from` is damaged; `ReadFailed` when the machine has no file or memory for it now.
     pub async fn read(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         from: Offset,
         end: Offset,
@@ -36,7 +36,7 @@ impl<H: Host> Segments<H> {
             out.append(runs);
             true
         };
-        self.read_each(host, budget, from, end, bytes_max, &mut collect).await?;
+        self.read_each(backend, budget, from, end, bytes_max, &mut collect).await?;
         Ok(out)
     }
 
@@ -44,7 +44,7 @@ impl<H: Host> Segments<H> {
     /// the time. `sink` may wait, and ends the read with false; what it leaves in the vector is gone.
     pub async fn read_each(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         from: Offset,
         end: Offset,
@@ -63,10 +63,10 @@ impl<H: Host> Segments<H> {
             }
             let (from, end) = self.inner().around_lost(from, end);
             let view = self.view_at(from.0).expect("what is not in memory is in a segment");
-            let fault = match self.read_view(host, budget, &view, from..end, bytes_max, sink).await {
+            let fault = match self.read_view(backend, budget, &view, from..end, bytes_max, sink).await {
                 Ok(()) => return Ok(()),
                 Err(fault) if mended => fault,
-                Err(fault) => match self.mend(host, budget, &view, fault).await {
+                Err(fault) => match self.mend(backend, budget, &view, fault).await {
                     Ok(()) => {
                         mended = true;
                         continue;
@@ -112,15 +112,15 @@ impl<H: Host> Segments<H> {
 
     async fn read_view(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         view: &View,
         range: Range<Offset>,
         bytes_max: usize,
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Checked<()> {
-        let position = self.position_near(host, view, range.start.0).await?;
-        let mut pieces = Pieces::new(self, host, budget, view, position, bytes_max);
+        let position = self.position_near(backend, view, range.start.0).await?;
+        let mut pieces = Pieces::new(self, backend, budget, view, position, bytes_max);
         let mut cutter = Cutter::new(position);
         let taken = Cell::new(0);
         let mut judge = |batch: &BatchView<'_>, _| {

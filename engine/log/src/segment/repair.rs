@@ -9,7 +9,7 @@ use super::segments::Segments;
 use super::verify::Findings;
 use super::view::View;
 use super::walk::Walk;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::path::PathBuf;
 
@@ -29,10 +29,16 @@ impl Repaired {
     }
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// After a read has failed on a segment's index: makes it anew when all batches are intact, so that the read
     /// can be tried again. An active segment is sealed for it. Else gives back what is wrong.
-    pub(super) async fn mend(&self, host: &H, budget: &ReadBudget, view: &View, fault: Fault) -> Checked<()> {
+    pub(super) async fn mend(
+        &self,
+        backend: &B,
+        budget: &ReadBudget,
+        view: &View,
+        fault: Fault,
+    ) -> Checked<()> {
         let base_offset = view.base_offset();
         let path = self.path(base_offset, FileKind::Index);
         if fault.file != path || fault.lack.is_some() {
@@ -40,7 +46,7 @@ impl<H: Host> Segments<H> {
         }
         let _turn = self.turn.enter(1).await;
         let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
-        let (findings, patch) = self.walked(host, budget, view).await;
+        let (findings, patch) = self.walked(backend, budget, view).await;
         if let Some(damage) = findings.damages.iter().find(|damage| !damage.in_index) {
             return Err(Fault::new(&damage.file, damage.position, &damage.what));
         }
@@ -53,7 +59,7 @@ impl<H: Host> Segments<H> {
         }
         tracing::warn!(path = %path.display(), what = fault.what, "the index is made anew from the batches");
         let failed = |error: Error| Fault::new(&path, fault.position, error.message);
-        self.make_index(host, budget, base_offset).await.map_err(failed)
+        self.make_index(backend, budget, base_offset).await.map_err(failed)
     }
 
     /// Makes the indexes anew that are damaged and gives up the records that are: the offsets that
@@ -61,13 +67,13 @@ impl<H: Host> Segments<H> {
     ///
     /// # Errors
     /// What the disk says; what was done until then stays and is right.
-    pub async fn repair(&self, host: &H, budget: &ReadBudget, log_start: Offset) -> Result<Repaired> {
+    pub async fn repair(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Result<Repaired> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         let mut repaired = Repaired::default();
         for view in self.views() {
             if self.inner().floor.max(log_start.0) < view.end_offset() {
-                self.repair_segment(host, budget, view, u64::MAX, &mut repaired).await?;
+                self.repair_segment(backend, budget, view, u64::MAX, &mut repaired).await?;
             }
         }
         Ok(repaired)
@@ -77,7 +83,7 @@ impl<H: Host> Segments<H> {
     /// they keep its index from being made anew.
     pub(super) async fn repair_below(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         base_offset: u64,
         log_start: Offset,
@@ -85,29 +91,29 @@ impl<H: Host> Segments<H> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         let Some(view) = self.view_of(base_offset) else { return Ok(()) };
-        self.repair_segment(host, budget, view, log_start.0, &mut Repaired::default()).await
+        self.repair_segment(backend, budget, view, log_start.0, &mut Repaired::default()).await
     }
 
     /// Repairs a segment, unless that would give up records at or behind `kept_from`. The caller has the turn.
     async fn repair_segment(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         view: View,
         kept_from: u64,
         repaired: &mut Repaired,
     ) -> Result<()> {
         let (base_offset, is_active) = (view.base_offset(), !view.is_sealed());
-        let (mut findings, _) = self.walked(host, budget, view).await;
+        let (mut findings, _) = self.walked(backend, budget, view).await;
         let is_too_much = findings.lost.iter().any(|&(_, to)| to > kept_from);
         if findings.damages.is_empty() || is_too_much || !self.may_write() {
             return Ok(());
         }
         if findings.in_index() || is_active {
-            self.make_index(host, budget, base_offset).await?;
+            self.make_index(backend, budget, base_offset).await?;
             repaired.indexes.extend(findings.in_index().then(|| self.path(base_offset, FileKind::Index)));
             let view = self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
-            findings = self.walked(host, budget, view).await.0;
+            findings = self.walked(backend, budget, view).await.0;
         }
         for (from, to) in findings.lost {
             self.inner_mut().give_up(from, to);
@@ -117,25 +123,25 @@ impl<H: Host> Segments<H> {
     }
 
     /// Writes a segment's index from its intact entries and its batches; an active one is sealed first.
-    pub(super) async fn make_index(&self, host: &H, budget: &ReadBudget, base_offset: u64) -> Result<()> {
+    pub(super) async fn make_index(&self, backend: &B, budget: &ReadBudget, base_offset: u64) -> Result<()> {
         let find = || self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
         if !find().is_sealed() {
-            self.seal_active(host).await?;
+            self.seal_active(backend).await?;
         }
         let view = find();
-        let (findings, patch) = self.walked(host, budget, view.clone()).await;
+        let (findings, patch) = self.walked(backend, budget, view.clone()).await;
         let View::Sealed(segment) = view else { unreachable!("it was sealed") };
         if !findings.in_index() {
             return Ok(());
         }
-        self.write_patched(host, &segment, &patch)
+        self.write_patched(backend, &segment, &patch)
             .await
             .map_err(|fault| Error::new(Code::LogFailed, format!("{}: {}", fault.file.display(), fault.what)))
     }
 
-    pub(super) async fn walked(&self, host: &H, budget: &ReadBudget, view: View) -> (Findings, Patch) {
+    pub(super) async fn walked(&self, backend: &B, budget: &ReadBudget, view: View) -> (Findings, Patch) {
         let mut findings = Findings::default();
-        let patch = Walk::new(self, host, budget, view, &mut findings).run().await;
+        let patch = Walk::new(self, backend, budget, view, &mut findings).run().await;
         (findings, patch)
     }
 

@@ -4,7 +4,7 @@ use super::budget::ReadBudget;
 use super::cut::{Cutter, Verdict};
 use super::pieces::Pieces;
 use super::segments::Segments;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_model::batch::BatchView;
 
@@ -18,7 +18,7 @@ pub struct DeletedPrefix {
     bytes: u64,
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// The first offset at or after `offset` whose loss was not accepted in a repair.
     pub fn after_loss(&self, offset: Offset) -> Offset {
         Offset(self.inner().lost.skip(offset.0))
@@ -42,7 +42,7 @@ impl<H: Host> Segments<H> {
     /// Finds `log_start` in its segment, without I/O if `previous` is still correct. `None` if there is no segment or a read fails.
     pub async fn deleted_prefix(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
         previous: DeletedPrefix,
@@ -52,8 +52,9 @@ impl<H: Host> Segments<H> {
         if (segment, end_offset) == (previous.segment, previous.end_offset) {
             return Some(previous);
         }
-        let mut bytes = self.position_near(host, &view, end_offset).await.ok()?;
-        let (mut pieces, mut cutter) = (Pieces::new(self, host, budget, &view, bytes, 1), Cutter::new(bytes));
+        let mut bytes = self.position_near(backend, &view, end_offset).await.ok()?;
+        let (mut pieces, mut cutter) =
+            (Pieces::new(self, backend, budget, &view, bytes, 1), Cutter::new(bytes));
         let mut count = |batch: &BatchView<'_>, position: u64| {
             if batch.last_offset() >= log_start {
                 return Verdict::Stop;

@@ -7,7 +7,7 @@ use super::verify::Rot;
 use super::view::View;
 use super::{BatchRef, ReadBudget};
 use crate::stubborn;
-use flumen_io::{Access, Buf, Host};
+use flumen_io::{Access, Buf, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 
@@ -22,7 +22,7 @@ pub(super) struct Stretch {
     end: u64,
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Notes that a segment is to be written again where it is damaged.
     pub fn note_rotten(&self, rot: &Rot) {
         self.inner_mut().rotten.entry(rot.segment.0).or_insert(None);
@@ -40,7 +40,7 @@ impl<H: Host> Segments<H> {
     /// What the disk says.
     pub async fn rotten(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
     ) -> Result<Option<(Offset, Offset)>> {
@@ -51,7 +51,7 @@ impl<H: Host> Segments<H> {
                 self.inner().rotten.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
             let Some((base_offset, known)) = first else { return Ok(None) };
             let found = match known {
-                None => self.damaged_stretch(host, budget, base_offset, log_start).await?,
+                None => self.damaged_stretch(backend, budget, base_offset, log_start).await?,
                 known => known,
             };
             let rotten = &mut self.inner_mut().rotten;
@@ -66,22 +66,22 @@ impl<H: Host> Segments<H> {
     /// The first damage of a segment, between places that its index knows. The caller has the turn.
     async fn damaged_stretch(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         base_offset: u64,
         log_start: Offset,
     ) -> Result<Option<Stretch>> {
         let view = self.view_of(base_offset).filter(|_| self.may_write());
         if view.is_some_and(|view| !view.is_sealed()) {
-            self.seal_active(host).await?;
+            self.seal_active(backend).await?;
         }
         let Some(View::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write()) else {
             return Ok(None);
         };
-        let (findings, patch) = self.walked(host, budget, View::Sealed(segment)).await;
+        let (findings, patch) = self.walked(backend, budget, View::Sealed(segment)).await;
         let Some(&(from, to)) = findings.lost.iter().find(|(_, to)| *to > log_start.0) else {
             if findings.lost.is_empty() && findings.in_index() {
-                self.make_index(host, budget, base_offset).await?;
+                self.make_index(backend, budget, base_offset).await?;
             }
             return Ok(None);
         };
@@ -98,7 +98,7 @@ impl<H: Host> Segments<H> {
     ///
     /// # Errors
     /// [`Code::Corrupt`] for batches that do not fit there, and nothing is written; else what the disk says.
-    pub async fn rewrite(&self, host: &H, batches: &[BatchRef], end: Offset) -> Result<()> {
+    pub async fn rewrite(&self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
         let turn = self.turn.enter(1).await;
         self.check_failed()?;
         let first = self.inner().rotten.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
@@ -118,13 +118,13 @@ impl<H: Host> Segments<H> {
             // Behind the last batch of all is nothing but padding.
             let is_shared = position < whole && position < segment.bytes;
             let last_shared = is_shared.then(|| whole - BLOCK);
-            self.put_back(host, base_offset, stretch.position, batches, last_shared).await?;
+            self.put_back(backend, base_offset, stretch.position, batches, last_shared).await?;
         }
         let rest = Stretch { next_offset: end.0, position, ..stretch };
         self.inner_mut().rotten.insert(base_offset, Some(rest));
         if is_last {
             drop(turn);
-            self.sync(host).await?;
+            self.sync(backend).await?;
             // There may be more in this segment.
             self.inner_mut().rotten.insert(base_offset, None);
         }
@@ -134,7 +134,7 @@ impl<H: Host> Segments<H> {
     /// Writes batches from a position on, in whole blocks: what shares the first and the last of them stays as it is.
     async fn put_back(
         &self,
-        host: &H,
+        backend: &B,
         base_offset: u64,
         position: u64,
         batches: &[BatchRef],
@@ -142,7 +142,7 @@ impl<H: Host> Segments<H> {
     ) -> Result<()> {
         let (path, files) = (self.path(base_offset, FileKind::Log), &self.spec.open_files);
         files.forget(self.owner, base_offset);
-        let opened = files.insist(host, || host.open(&path, Access::WRITE)).await;
+        let opened = files.insist(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
         // It may have been gone.
         self.note_dirty_dir(&self.spec.dir);
@@ -165,7 +165,7 @@ impl<H: Host> Segments<H> {
                 bytes[end..end + behind.len()].copy_from_slice(behind);
             }
         }
-        let mut buf = host.buf_to_fill(bytes.len());
+        let mut buf = backend.buf_to_fill(bytes.len());
         buf.bytes_mut().copy_from_slice(&bytes);
         self.write(&file, buf, start, base_offset, FileKind::Log).await
     }

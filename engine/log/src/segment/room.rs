@@ -3,7 +3,7 @@
 
 use super::files::{Fault, OpenFiles};
 use crate::shortage::{self, Lack, Refusal, wait_out};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use std::cell::Cell;
 use std::io;
 use std::path::Path;
@@ -42,40 +42,40 @@ impl Shortage {
     }
 }
 
-impl<H: Host> OpenFiles<H> {
+impl<B: IoBackend> OpenFiles<B> {
     /// Does what takes a name or a descriptor, and again as long as closing own files may help. For whoever rather fails
     /// than waits.
     pub(crate) async fn ask<T, E: Refusal, F: Future<Output = Result<T, E>>>(
         &self,
-        host: &H,
+        backend: &B,
         attempt: impl Fn() -> F,
     ) -> Result<T, E> {
         loop {
             let result = attempt().await;
             let Some(lack) = result.as_ref().err().and_then(Refusal::lack) else { return result };
-            self.shortage.note(host.now(), lack);
+            self.shortage.note(backend.now(), lack);
             if !self.make_room() {
                 return result;
             }
             // Some hosts close a descriptor only once the core has had a turn.
-            host.yield_now().await;
+            backend.yield_now().await;
         }
     }
 
     /// The same for what must be done: waits until the machine gives what it takes.
     pub(crate) async fn insist<T, E: Refusal, F: Future<Output = Result<T, E>>>(
         &self,
-        host: &H,
+        backend: &B,
         attempt: impl Fn() -> F,
     ) -> Result<T, E> {
-        wait_out(host, || self.ask(host, &attempt)).await
+        wait_out(backend, || self.ask(backend, &attempt)).await
     }
 
     /// Makes a directory's names durable. A flush that failed may have lost names of any partition, and a later one might
     /// not tell: it fails the whole shard's.
-    pub(crate) async fn sync_dir(&self, host: &H, dir: &Path) -> io::Result<()> {
+    pub(crate) async fn sync_dir(&self, backend: &B, dir: &Path) -> io::Result<()> {
         let began = self.flushes.begin();
-        let flushed = self.insist(host, || shortage::sync_dir(host, dir)).await;
+        let flushed = self.insist(backend, || shortage::sync_dir(backend, dir)).await;
         match &flushed {
             Ok(()) => self.flushes.succeeded(dir, began),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -11,7 +11,7 @@ use super::verify::SegmentDamage;
 use crate::reference::{Reference, Spot};
 use crate::stubborn;
 use bytes::Bytes;
-use flumen_io::{Access, Durability, File, Host};
+use flumen_io::{Access, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::io::ErrorKind;
@@ -20,15 +20,15 @@ use std::ops::Range;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Batches that have their spots, and are to be written with [`Segments::write_run`].
-pub(crate) struct Run<H: Host> {
-    file: H::File,
+pub(crate) struct Run<B: IoBackend> {
+    file: B::File,
     blocks: Range<u64>,
     stream: Stream,
     /// Those that frames will refer to, by their Raft indexes.
     pub(crate) spots: Vec<(u64, Spot)>,
 }
 
-impl<H: Host> Run<H> {
+impl<B: IoBackend> Run<B> {
     pub(crate) fn bytes(&self) -> usize {
         (self.blocks.end - self.blocks.start) as usize
     }
@@ -38,7 +38,7 @@ fn block_of(position: u64) -> u64 {
     position - position % BLOCK
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// The log goes on at this index. Where that replaces batches in the active segment's file, it is closed.
     pub(crate) fn replace_from(&self, index: u64) {
         let inner = &mut *self.inner_mut();
@@ -61,7 +61,7 @@ impl<H: Host> Segments<H> {
 
     /// Gives the foreseen batches from an index on their spots, those of `bytes_min` and more; none when it cannot be told yet
     /// where they will lie.
-    pub(crate) fn plan_run(&self, from_index: u64, bytes_min: usize) -> Option<Run<H>> {
+    pub(crate) fn plan_run(&self, from_index: u64, bytes_min: usize) -> Option<Run<B>> {
         let inner = &mut *self.inner_mut();
         inner.ahead.is_wanted = true;
         let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
@@ -84,8 +84,8 @@ impl<H: Host> Segments<H> {
     ///
     /// # Errors
     /// [`Code::DiskFull`]: nothing may refer to it, and the spreader will write it. Anything else is a failed device.
-    pub(crate) async fn write_run(&self, host: &H, mut run: Run<H>) -> Result<()> {
-        let buf = run.stream.fill(host, run.blocks.end - run.blocks.start);
+    pub(crate) async fn write_run(&self, backend: &B, mut run: Run<B>) -> Result<()> {
+        let buf = run.stream.fill(backend, run.blocks.end - run.blocks.start);
         let (written, _) = run.file.write_at(buf, run.blocks.start, Durability::Durable).await;
         let path = || self.path(run.spots[0].1.segment, FileKind::Log);
         let written = written.map_err(|error| write_failed(&path(), "write to", &error));
@@ -107,17 +107,17 @@ impl<H: Host> Segments<H> {
     }
 
     /// Lets runs into the active segment's file, which is there. The caller has the turn.
-    pub(super) async fn open_for_runs(&self, host: &H, base_offset: u64) -> Result<()> {
+    pub(super) async fn open_for_runs(&self, backend: &B, base_offset: u64) -> Result<()> {
         let files = &self.spec.open_files;
         if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
             return Ok(());
         }
         if !self.inner().dirty_dirs.is_empty() {
-            self.sync_dirty(host).await?;
+            self.sync_dirty(backend).await?;
         }
         let path = self.path(base_offset, FileKind::Durable);
         // Without it the journal takes them.
-        if let Ok(file) = host.open(&path, Access { create: false, ..Access::DURABLE }).await {
+        if let Ok(file) = backend.open(&path, Access { create: false, ..Access::DURABLE }).await {
             files.put(self.owner, base_offset, FileKind::Durable, file);
         }
         Ok(())
@@ -151,14 +151,14 @@ impl<H: Host> Segments<H> {
     /// The file may not be read, and may well be intact.
     pub(crate) async fn read_back(
         &self,
-        host: &H,
+        backend: &B,
         reference: &Reference,
         from: Offset,
     ) -> Result<std::result::Result<Bytes, SegmentDamage>> {
         let (path, blocks) = (self.path(reference.spot.segment, FileKind::Log), reference.spot.referred());
         let (files, bytes) = (&self.spec.open_files, reference.spot.referred_bytes() as usize);
-        let read = match files.insist(host, || host.open(&path, Access::READ)).await {
-            Ok(file) => files.insist(host, || stubborn::read_at(&file, blocks.start, bytes)).await,
+        let read = match files.insist(backend, || backend.open(&path, Access::READ)).await {
+            Ok(file) => files.insist(backend, || stubborn::read_at(&file, blocks.start, bytes)).await,
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
             Err(error) => {
                 let message = format!("cannot open {}: {error}; the node's user must own it", path.display());

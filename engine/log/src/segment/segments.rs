@@ -15,7 +15,7 @@ use super::state::SegmentsState;
 use super::terms::Terms;
 use crate::RollLimits;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
@@ -26,13 +26,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 /// Where a partition's segments lie.
-pub struct SegmentsSpec<H: Host> {
+pub struct SegmentsSpec<B: IoBackend> {
     /// The partition's directory; made with the first block that is written.
     pub dir: PathBuf,
     /// The seed of all its checksums, of the directory's id and the group.
     pub seed: u32,
     /// The shard's open files.
-    pub open_files: Rc<OpenFiles<H>>,
+    pub open_files: Rc<OpenFiles<B>>,
 }
 
 /// A committed record batch.
@@ -63,8 +63,8 @@ impl BatchRef {
 }
 
 /// The stored data of one partition.
-pub struct Segments<H: Host> {
-    pub(super) spec: SegmentsSpec<H>,
+pub struct Segments<B: IoBackend> {
+    pub(super) spec: SegmentsSpec<B>,
     pub(super) owner: u64,
     inner: RefCell<Inner>,
     /// One at a time spreads, syncs, trims or rebuilds.
@@ -72,7 +72,7 @@ pub struct Segments<H: Host> {
     /// A run is on its way no more.
     pub(super) landed: Notify,
     /// Records that were missing, on their way into this directory.
-    pub(super) part: RefCell<Option<Rc<Segments<H>>>>,
+    pub(super) part: RefCell<Option<Rc<Segments<B>>>>,
 }
 
 pub(super) struct Inner {
@@ -114,15 +114,15 @@ pub(super) struct Inner {
     pub(super) retired: bool,
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// A partition without data.
-    pub fn empty(spec: SegmentsSpec<H>) -> Segments<H> {
+    pub fn empty(spec: SegmentsSpec<B>) -> Segments<B> {
         Segments::empty_at(spec, Offset(0))
     }
 
     /// A partition without data whose first batch will not lie below `start`: a replica that begins with a
     /// snapshot. Reads below it are out of range.
-    pub fn empty_at(spec: SegmentsSpec<H>, start: Offset) -> Segments<H> {
+    pub fn empty_at(spec: SegmentsSpec<B>, start: Offset) -> Segments<B> {
         let state = SegmentsState {
             floor: start.0,
             end_offset: start.0,
@@ -139,7 +139,7 @@ impl<H: Host> Segments<H> {
     /// The partition as of a checkpoint. No I/O: what is missing on disk shows when it is read. The state may list files
     /// that are gone: so first comes [`Segments::log_start_moved`], then the batches behind the state's covered index, in
     /// order, through [`Segments::push`], and then [`Segments::trim`].
-    pub fn restore(spec: SegmentsSpec<H>, state: &SegmentsState) -> Segments<H> {
+    pub fn restore(spec: SegmentsSpec<B>, state: &SegmentsState) -> Segments<B> {
         let owner = spec.open_files.new_owner();
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
         let placed_end =
@@ -362,7 +362,7 @@ impl Inner {
     }
 }
 
-impl<H: Host> Drop for Segments<H> {
+impl<B: IoBackend> Drop for Segments<B> {
     fn drop(&mut self) {
         self.spec.open_files.forget_owner(self.owner);
     }

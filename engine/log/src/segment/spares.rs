@@ -5,7 +5,7 @@
 use super::delete::{list, remove_file};
 use super::files::{FileKind, OpenFiles};
 use super::segments::Segments;
-use flumen_io::{Host, Mono, PathKind};
+use flumen_io::{IoBackend, Mono, PathKind};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -43,65 +43,68 @@ impl Spares {
     }
 }
 
-impl<H: Host> OpenFiles<H> {
+impl<B: IoBackend> OpenFiles<B> {
     /// Deletes the spares that are too old or too many, in the background; the first time, what an earlier run left. To be called
     /// every second or so, by one task.
-    pub(crate) async fn tend_spares(self: &Rc<Self>, host: &H, dir: PathBuf, bytes_max: u64) {
+    pub(crate) async fn tend_spares(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
         let (spares, mut doomed) = (&self.spares, Vec::new());
         if spares.dir.borrow().is_none() {
-            let Ok(left) = list(host, self, &dir).await else { return };
+            let Ok(left) = list(backend, self, &dir).await else { return };
             doomed = left;
             spares.dir.replace(Some(dir));
         }
         spares.bytes_max.set(bytes_max);
-        let is_over = |spare: &mut Spare| bytes_max == 0 || host.now().since(spare.since) >= KEPT_FOR;
+        let is_over = |spare: &mut Spare| bytes_max == 0 || backend.now().since(spare.since) >= KEPT_FOR;
         doomed.extend(spares.files.borrow_mut().extract_if(.., is_over).map(|spare| spare.path));
         if !doomed.is_empty() {
-            let (host, files) = (host.clone(), self.clone());
-            drop(host.clone().spawn(async move {
+            let (backend, files) = (backend.clone(), self.clone());
+            drop(backend.clone().spawn(async move {
                 for path in doomed {
-                    files.discard_spare(&host, &path).await;
+                    files.discard_spare(&backend, &path).await;
                 }
             }));
         }
     }
 
-    async fn discard_spare(&self, host: &H, path: &Path) {
-        if let Err(error) = remove_file(host, self, path).await {
+    async fn discard_spare(&self, backend: &B, path: &Path) {
+        if let Err(error) = remove_file(backend, self, path).await {
             tracing::warn!(%error, "left-over files stay until the next start");
         }
     }
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Makes a spare of a trimmed segment's file, if one is welcome. The caller has the turn: nobody else is deleting it.
-    pub(super) async fn keep_as_spare(&self, host: &H, base_offset: u64, bytes: u64) {
+    pub(super) async fn keep_as_spare(&self, backend: &B, base_offset: u64, bytes: u64) {
         let files = &self.spec.open_files;
-        let Some(dir) = files.spares.dir_for(bytes, host.now()) else { return };
+        let Some(dir) = files.spares.dir_for(bytes, backend.now()) else { return };
         let (from, path) =
-            (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", host.entropy())));
-        let is_whole = matches!(host.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
-        if !is_whole || host.create_dir_all(&dir).await.is_err() || host.rename(&from, &path).await.is_err() {
+            (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
+        let is_whole = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
+        if !is_whole
+            || backend.create_dir_all(&dir).await.is_err()
+            || backend.rename(&from, &path).await.is_err()
+        {
             return;
         }
         // Were its old name back after a crash, the next start would delete what it holds by then.
         for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
-            if files.sync_dir(host, changed).await.is_err() {
-                return files.discard_spare(host, &path).await;
+            if files.sync_dir(backend, changed).await.is_err() {
+                return files.discard_spare(backend, &path).await;
             }
         }
-        files.spares.files.borrow_mut().push(Spare { path, bytes, since: host.now() });
+        files.spares.files.borrow_mut().push(Spare { path, bytes, since: backend.now() });
     }
 
     /// Gives a new segment's name to a spare of about the size of the segment before, where runs are long. The caller has the turn.
-    pub(super) async fn use_spare(&self, host: &H, base_offset: u64) {
+    pub(super) async fn use_spare(&self, backend: &B, base_offset: u64) {
         let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
         let is_free = self.inner().ahead.kept_bytes(base_offset).is_none();
         let Some(before) = before.filter(|_| is_free && self.inner().ahead.is_wanted) else { return };
-        files.spares.wanted_at.set(Some(host.now()));
+        files.spares.wanted_at.set(Some(backend.now()));
         let fits = |spare: &mut Spare| (before / 2..=before + before / 4).contains(&spare.bytes);
         let Some(spare) = files.spares.files.borrow_mut().extract_if(.., fits).next() else { return };
-        match host.rename(&spare.path, &self.path(base_offset, FileKind::Log)).await {
+        match backend.rename(&spare.path, &self.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
                 spare.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
                 tracing::debug!(base_offset, "the file of an expired segment is used again");

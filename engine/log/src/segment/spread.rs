@@ -8,7 +8,7 @@ use super::segments::{BatchRef, Inner, Segments};
 use super::stream::Stream;
 use crate::RollLimits;
 use flumen_io::local::join2;
-use flumen_io::{Access, Buf, Durability, File, Host};
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::{CHUNK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Code, Result};
 use std::io;
@@ -55,11 +55,11 @@ enum Writer<F> {
     Broken(String),
 }
 
-impl<H: Host> Segments<H> {
+impl<H: IoBackend> Segments<H> {
     /// Writes what is pending, in whole blocks: all of it with `force`, else only from a chunk on. Waits for its
     /// turn, and until the machine has files for it. What was pushed meanwhile is spread too, unless it never ends. After
     /// an error nothing is lost; a full disk (`DiskFull`) may be tried again, anything else is a failed device.
-    pub async fn spread(&self, host: &H, force: bool, roll: RollLimits) -> Result<SpreadDone> {
+    pub async fn spread(&self, backend: &H, force: bool, roll: RollLimits) -> Result<SpreadDone> {
         if !force && self.unspread_bytes() < CHUNK_BYTES as u64 {
             return Ok(SpreadDone::default());
         }
@@ -73,12 +73,12 @@ impl<H: Host> Segments<H> {
         let mut left = self.inner().cache.pending_bytes() + WRITE_GROUP_BYTES_MAX as u64;
         let mut ahead = None;
         while left > 0 {
-            match ahead.take().or_else(|| self.plan(host, roll)) {
+            match ahead.take().or_else(|| self.plan(backend, roll)) {
                 None => break,
-                Some(Plan::Seal(active)) => self.seal(host, active, &mut done).await?,
+                Some(Plan::Seal(active)) => self.seal(backend, active, &mut done).await?,
                 Some(Plan::Append(step)) => {
                     left = left.saturating_sub(step.bytes);
-                    ahead = self.append(host, *step, roll, &mut done).await?;
+                    ahead = self.append(backend, *step, roll, &mut done).await?;
                 }
             }
         }
@@ -86,7 +86,7 @@ impl<H: Host> Segments<H> {
     }
 
     /// The next step: a run of pending batches into the active segment, or its end.
-    fn plan(&self, host: &H, roll: RollLimits) -> Option<Plan<H::Buf>> {
+    fn plan(&self, backend: &H, roll: RollLimits) -> Option<Plan<H::Buf>> {
         let inner = self.inner();
         let first = inner.cache.pending().next()?;
         let next = match &inner.active {
@@ -97,14 +97,14 @@ impl<H: Host> Segments<H> {
             None => ActiveSegment::begin(self.spec.seed, first),
         };
         drop(inner);
-        self.step(host, next, 0, roll).map(Plan::Append)
+        self.step(backend, next, 0, roll).map(Plan::Append)
     }
 
     /// Places the pending batches behind the first `skip` in a segment, as many as make a step, and puts their
     /// blocks together. None when there are none, or the segment takes no more.
     fn step(
         &self,
-        host: &H,
+        backend: &H,
         mut next: ActiveSegment,
         skip: usize,
         roll: RollLimits,
@@ -129,7 +129,7 @@ impl<H: Host> Segments<H> {
         let mut blocks = Vec::new();
         for there in written.into_iter().chain(std::iter::once(end..end)) {
             if next.spread < there.start {
-                let (at, buf) = (next.spread, stream.fill(host, there.start - next.spread));
+                let (at, buf) = (next.spread, stream.fill(backend, there.start - next.spread));
                 next.take(self.spec.seed, buf.bytes());
                 blocks.push((at, buf));
             }
@@ -142,7 +142,7 @@ impl<H: Host> Segments<H> {
     /// Writes a step. Returns the one behind it, put together meanwhile, when there is enough for a full one.
     async fn append(
         &self,
-        host: &H,
+        backend: &H,
         step: Step<H::Buf>,
         roll: RollLimits,
         done: &mut SpreadDone,
@@ -153,19 +153,19 @@ impl<H: Host> Segments<H> {
             return Ok(None);
         }
         let base_offset = next.base_offset;
-        let file = match self.writer(host, base_offset, position).await? {
+        let file = match self.writer(backend, base_offset, position).await? {
             Writer::Open(file) => file,
-            Writer::Broken(what) => return self.give_up_active(host, &what, done).await.map(|()| None),
+            Writer::Broken(what) => return self.give_up_active(backend, &what, done).await.map(|()| None),
         };
-        self.allocate(host, &file, base_offset, next.spread, roll.segment_bytes).await?;
+        self.allocate(backend, &file, base_offset, next.spread, roll.segment_bytes).await?;
         if std::mem::take(&mut self.inner_mut().ahead.is_wanted) {
-            self.prepare_for_runs(host, &file, &next, roll).await?;
+            self.prepare_for_runs(backend, &file, &next, roll).await?;
         }
         // The index goes first: when it does not fit on the disk, no block of data was written in vain.
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
             done.bytes += write.blocks.len() as u64;
-            if let Writer::Broken(what) = self.write_index(host, base_offset, write).await? {
-                return self.give_up_active(host, &what, done).await.map(|()| None);
+            if let Writer::Broken(what) = self.write_index(backend, base_offset, write).await? {
+                return self.give_up_active(backend, &what, done).await.map(|()| None);
             }
         }
         done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
@@ -177,9 +177,9 @@ impl<H: Host> Segments<H> {
         };
         let ahead = async {
             // First the write must be on its way to the device.
-            host.yield_now().await;
+            backend.yield_now().await;
             let is_enough = self.inner().cache.pending_bytes() >= bytes + STEP_BYTES as u64;
-            if is_enough { self.step(host, next.clone(), batches, roll) } else { None }
+            if is_enough { self.step(backend, next.clone(), batches, roll) } else { None }
         };
         let (written, ahead): (Result<()>, _) = join2(write, ahead).await;
         written?;
@@ -190,7 +190,7 @@ impl<H: Host> Segments<H> {
     /// Reserves room in front of the active segment's end, about as much as the partition has and is about to get, and lets runs in.
     async fn prepare_for_runs(
         &self,
-        host: &H,
+        backend: &H,
         file: &H::File,
         active: &ActiveSegment,
         roll: RollLimits,
@@ -198,9 +198,9 @@ impl<H: Host> Segments<H> {
         let open: u64 = self.inner().ahead.open.iter().map(|batch| batch.bytes.len() as u64).sum();
         let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
         let end = (active.spread + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
-        match self.allocate(host, file, active.base_offset, end, roll.segment_bytes).await {
+        match self.allocate(backend, file, active.base_offset, end, roll.segment_bytes).await {
             Err(error) if error.code != Code::DiskFull => Err(error),
-            _ => self.open_for_runs(host, active.base_offset).await,
+            _ => self.open_for_runs(backend, active.base_offset).await,
         }
     }
 
@@ -212,54 +212,54 @@ impl<H: Host> Segments<H> {
 
     /// The active segment's file is not what the checkpoint says: it is sealed as it is, so that what comes next
     /// is not harmed. Reading its damaged part fails, and `check` reports it.
-    async fn give_up_active(&self, host: &H, what: &str, done: &mut SpreadDone) -> Result<()> {
+    async fn give_up_active(&self, backend: &H, what: &str, done: &mut SpreadDone) -> Result<()> {
         let active = self.inner().active.clone().expect("a segment without blocks on disk is never broken");
         tracing::error!(what, "stored records are damaged; new ones go to a new segment");
-        self.seal(host, active, done).await
+        self.seal(backend, active, done).await
     }
 
     /// Ends the active segment before it is full. The caller has the turn.
-    pub(super) async fn seal_active(&self, host: &H) -> Result<()> {
+    pub(super) async fn seal_active(&self, backend: &H) -> Result<()> {
         let active = self.inner().active.clone();
         match active {
-            Some(active) => self.seal(host, active, &mut SpreadDone::default()).await,
+            Some(active) => self.seal(backend, active, &mut SpreadDone::default()).await,
             None => Ok(()),
         }
     }
 
     /// Ends the active segment.
-    async fn seal(&self, host: &H, active: Rc<ActiveSegment>, done: &mut SpreadDone) -> Result<()> {
+    async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut SpreadDone) -> Result<()> {
         let base_offset = active.base_offset;
         // A run may share its first block with the segment's end.
         self.inner_mut().closed = Some(base_offset);
         self.runs_landed().await;
         self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
-        let file = match self.writer(host, base_offset, active.spread).await? {
+        let file = match self.writer(backend, base_offset, active.spread).await? {
             Writer::Open(file) => file,
             Writer::Broken(_) => {
                 self.inner_mut().allocated = Some(active.spread);
-                self.create(host, base_offset, FileKind::Log).await?
+                self.create(backend, base_offset, FileKind::Log).await?
             }
         };
         if seal.block.is_some() {
-            self.allocate(host, &file, base_offset, seal.segment.file_bytes(), 0).await?;
+            self.allocate(backend, &file, base_offset, seal.segment.file_bytes(), 0).await?;
         }
         done.bytes += seal.index.blocks.len() as u64;
         let index_end = seal.index.position + seal.index.blocks.len() as u64;
-        match self.write_index(host, base_offset, seal.index).await? {
-            Writer::Open(index) => self.cut(host, &index, base_offset, FileKind::Index, index_end).await?,
+        match self.write_index(backend, base_offset, seal.index).await? {
+            Writer::Open(index) => self.cut(backend, &index, base_offset, FileKind::Index, index_end).await?,
             // Without an index file a reader makes it anew from the batches.
             Writer::Broken(what) => tracing::error!(what, "the index of a segment is gone"),
         }
         if let Some(block) = seal.block {
-            let mut buf = host.buf_to_fill(block.len());
+            let mut buf = backend.buf_to_fill(block.len());
             buf.bytes_mut().copy_from_slice(&block);
             self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
             done.bytes += block.len() as u64;
         }
         let kept = self.inner().ahead.kept_bytes(base_offset).unwrap_or(0);
-        self.cut(host, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
+        self.cut(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
         done.sealed += 1;
         let inner = &mut *self.inner_mut();
         inner.sealed.push(seal.segment);
@@ -269,11 +269,11 @@ impl<H: Host> Segments<H> {
     }
 
     /// The active segment's file, of which `spread` bytes are written.
-    async fn writer(&self, host: &H, base_offset: u64, spread: u64) -> Result<Writer<H::File>> {
+    async fn writer(&self, backend: &H, base_offset: u64, spread: u64) -> Result<Writer<H::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             Some(file) => file,
-            None if spread == 0 => self.create(host, base_offset, FileKind::Log).await?,
-            None => match self.open_existing(host, base_offset, FileKind::Log).await? {
+            None if spread == 0 => self.create(backend, base_offset, FileKind::Log).await?,
+            None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
                 Writer::Open(file) => file,
                 broken => return Ok(broken),
             },
@@ -289,9 +289,9 @@ impl<H: Host> Segments<H> {
         Ok(Writer::Open(file))
     }
 
-    async fn open_existing(&self, host: &H, base_offset: u64, kind: FileKind) -> Result<Writer<H::File>> {
+    async fn open_existing(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<Writer<H::File>> {
         let path = self.path(base_offset, kind);
-        match self.open(host, &path, FileKind::WRITE_EXISTING).await {
+        match self.open(backend, &path, FileKind::WRITE_EXISTING).await {
             Ok(file) => {
                 self.spec.open_files.put(self.owner, base_offset, kind, file.clone());
                 Ok(Writer::Open(file))
@@ -303,25 +303,25 @@ impl<H: Host> Segments<H> {
         }
     }
 
-    async fn open(&self, host: &H, path: &Path, access: Access) -> io::Result<H::File> {
-        self.spec.open_files.insist(host, || host.open(path, access)).await
+    async fn open(&self, backend: &H, path: &Path, access: Access) -> io::Result<H::File> {
+        self.spec.open_files.insist(backend, || backend.open(path, access)).await
     }
 
     /// Opens a file that need not be there. A leftover of a crash is written over: nothing of it was
     /// checkpointed.
-    async fn create(&self, host: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
-        self.make_dir(host).await?;
+    async fn create(&self, backend: &H, base_offset: u64, kind: FileKind) -> Result<H::File> {
+        self.make_dir(backend).await?;
         // Not in the place of a file that was begun: it may be open for runs.
         if kind == FileKind::Log && self.inner().allocated.is_none() {
-            self.use_spare(host, base_offset).await;
+            self.use_spare(backend, base_offset).await;
         }
         let path = self.path(base_offset, kind);
-        let opened = match self.open(host, &path, Access::WRITE).await {
+        let opened = match self.open(backend, &path, Access::WRITE).await {
             // The topic was deleted, and a crash came before this group was told: its directory is in the trash.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.inner_mut().dir_made = false;
-                self.make_dir(host).await?;
-                self.open(host, &path, Access::WRITE).await
+                self.make_dir(backend).await?;
+                self.open(backend, &path, Access::WRITE).await
             }
             opened => opened,
         };
@@ -334,20 +334,20 @@ impl<H: Host> Segments<H> {
     /// Makes the partition's directory. It and those above it may be there and not durable: made before a crash that
     /// came before their sync, or by another partition that has yet to sync them. So all names from the shard's
     /// directory down (`t/<topic>/<partition>`) are synced once in any case.
-    async fn make_dir(&self, host: &H) -> Result<()> {
+    async fn make_dir(&self, backend: &H) -> Result<()> {
         if self.inner().dir_made {
             return Ok(());
         }
         let (dir, files) = (&self.spec.dir, &self.spec.open_files);
         let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
         for missing in dir.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {
-            match files.insist(host, || host.path_kind(missing)).await {
+            match files.insist(backend, || backend.path_kind(missing)).await {
                 Ok(_) => break,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => to_sync.extend(missing.parent()),
                 Err(error) => return Err(write_failed(missing, "look at", &error)),
             }
         }
-        let made = files.insist(host, || host.create_dir_all(dir)).await;
+        let made = files.insist(backend, || backend.create_dir_all(dir)).await;
         made.map_err(|error| write_failed(dir, "create", &error))?;
         to_sync.iter().for_each(|dir| self.note_dirty_dir(dir));
         self.inner_mut().dir_made = true;
@@ -356,7 +356,7 @@ impl<H: Host> Segments<H> {
 
     async fn allocate(
         &self,
-        host: &H,
+        backend: &H,
         file: &H::File,
         base_offset: u64,
         end: u64,
@@ -372,22 +372,22 @@ impl<H: Host> Segments<H> {
         let wanted = (allocated + ahead).min(bound).max(end);
         let path = || self.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);
-        let result = self.spec.open_files.insist(host, reserve).await;
+        let result = self.spec.open_files.insist(backend, reserve).await;
         result.map_err(|error| write_failed(&path(), "reserve space in", &error))?;
         self.inner_mut().allocated = Some(wanted);
         Ok(())
     }
 
-    async fn write_index(&self, host: &H, base_offset: u64, write: IndexWrite) -> Result<Writer<H::File>> {
+    async fn write_index(&self, backend: &H, base_offset: u64, write: IndexWrite) -> Result<Writer<H::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Index) {
             Some(file) => file,
-            None if write.position == 0 => self.create(host, base_offset, FileKind::Index).await?,
-            None => match self.open_existing(host, base_offset, FileKind::Index).await? {
+            None if write.position == 0 => self.create(backend, base_offset, FileKind::Index).await?,
+            None => match self.open_existing(backend, base_offset, FileKind::Index).await? {
                 Writer::Open(file) => file,
                 broken => return Ok(broken),
             },
         };
-        let mut buf = host.buf_to_fill(write.blocks.len());
+        let mut buf = backend.buf_to_fill(write.blocks.len());
         buf.bytes_mut().copy_from_slice(&write.blocks);
         self.write(&file, buf, write.position, base_offset, FileKind::Index).await?;
         Ok(Writer::Open(file))
@@ -410,9 +410,16 @@ impl<H: Host> Segments<H> {
     }
 
     /// Gives back what was reserved beyond the end, and what a crash left there.
-    async fn cut(&self, host: &H, file: &H::File, base_offset: u64, kind: FileKind, len: u64) -> Result<()> {
+    async fn cut(
+        &self,
+        backend: &H,
+        file: &H::File,
+        base_offset: u64,
+        kind: FileKind,
+        len: u64,
+    ) -> Result<()> {
         // A host may take a descriptor for it.
-        let result = self.spec.open_files.insist(host, || file.truncate(len)).await;
+        let result = self.spec.open_files.insist(backend, || file.truncate(len)).await;
         result.map_err(|error| write_failed(&self.path(base_offset, kind), "cut", &error))
     }
 }

@@ -1,7 +1,7 @@
 //! Batches one behind the other, as a file has them, to be taken from the front in pieces of any length.
 
 use bytes::{Buf as _, Bytes};
-use flumen_io::{Buf, Host};
+use flumen_io::{Buf, IoBackend};
 use flumen_model::copy::copy;
 use std::collections::VecDeque;
 
@@ -33,8 +33,8 @@ impl Stream {
     }
 
     /// Takes the next whole blocks, as a copy that can be written.
-    pub(super) fn fill<H: Host>(&mut self, host: &H, bytes: u64) -> H::Buf {
-        let mut buf = host.buf_to_fill(bytes as usize);
+    pub(super) fn fill<B: IoBackend>(&mut self, backend: &B, bytes: u64) -> B::Buf {
+        let mut buf = backend.buf_to_fill(bytes as usize);
         let mut filled = 0;
         self.pour(bytes, |part| {
             copy(&mut buf.bytes_mut()[filled..filled + part.len()], part);

@@ -5,12 +5,12 @@
 use super::files::FileKind;
 use super::names::Moment;
 use super::segments::Segments;
-use flumen_io::{File, Host};
+use flumen_io::{File, IoBackend};
 use flumen_model::{Code, Error, Result};
 use std::io;
 use std::path::{Path, PathBuf};
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// A directory has just got a name that must last.
     pub(super) fn note_dirty_dir(&self, dir: &Path) {
         let dirs = &mut self.inner_mut().dirty_dirs;
@@ -24,23 +24,23 @@ impl<H: Host> Segments<H> {
 
     /// Makes everything spread so far durable: files, index blocks, names. After an error nobody knows what is on
     /// disk: this partition's log has failed, and neither spreads nor syncs again before a restart.
-    pub async fn sync(&self, host: &H) -> Result<()> {
+    pub async fn sync(&self, backend: &B) -> Result<()> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         if self.inner().retired {
             return Ok(());
         }
-        self.sync_dirty(host).await
+        self.sync_dirty(backend).await
     }
 
     /// The same for who has the turn.
-    pub(super) async fn sync_dirty(&self, host: &H) -> Result<()> {
+    pub(super) async fn sync_dirty(&self, backend: &B) -> Result<()> {
         // The lists stay until all is done: when this wait is dropped, the next sync does it again.
         let (dirty, dirs) = {
             let inner = self.inner();
             (inner.dirty.clone(), inner.dirty_dirs.clone())
         };
-        let result = self.sync_all(host, &dirty, &dirs).await;
+        let result = self.sync_all(backend, &dirty, &dirs).await;
         let inner = &mut *self.inner_mut();
         match &result {
             Ok(()) => {
@@ -52,7 +52,12 @@ impl<H: Host> Segments<H> {
         result
     }
 
-    async fn sync_all(&self, host: &H, dirty: &[(u64, FileKind)], dirs: &[(PathBuf, Moment)]) -> Result<()> {
+    async fn sync_all(
+        &self,
+        backend: &B,
+        dirty: &[(u64, FileKind)],
+        dirs: &[(PathBuf, Moment)],
+    ) -> Result<()> {
         let failed = |path: &Path, error: &io::Error| {
             Error::new(
                 Code::LogFailed,
@@ -64,8 +69,8 @@ impl<H: Host> Segments<H> {
             let file = match self.spec.open_files.get(self.owner, base_offset, kind) {
                 Some(file) => file,
                 None => {
-                    let open = || host.open(&path, FileKind::WRITE_EXISTING);
-                    self.spec.open_files.insist(host, open).await.map_err(|error| failed(&path, &error))?
+                    let open = || backend.open(&path, FileKind::WRITE_EXISTING);
+                    self.spec.open_files.insist(backend, open).await.map_err(|error| failed(&path, &error))?
                 }
             };
             file.sync_data().await.map_err(|error| failed(&path, &error))?;
@@ -73,7 +78,7 @@ impl<H: Host> Segments<H> {
         let files = &self.spec.open_files;
         for (dir, named) in dirs {
             if !files.flushes.cover(dir, *named) {
-                files.sync_dir(host, dir).await.map_err(|error| failed(dir, &error))?;
+                files.sync_dir(backend, dir).await.map_err(|error| failed(dir, &error))?;
             }
         }
         Ok(())

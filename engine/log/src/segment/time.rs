@@ -10,7 +10,7 @@ use super::files::{Checked, Fault, FileKind};
 use super::pieces::Pieces;
 use super::segments::Segments;
 use super::view::View;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::CHUNK_BYTES;
 use flumen_model::{Offset, Result, UnixMillis};
@@ -21,7 +21,7 @@ type Found = Option<(Offset, UnixMillis)>;
 /// Whether a batch, chunk or segment with this largest timestamp is searched for.
 type Matches<'a> = &'a dyn Fn(i64) -> bool;
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// The first batch that reaches past `from` and has a record of time `timestamp` or later: its first offset
     /// (`from`, when the batch begins before it) and its largest timestamp. `None` when there is none.
     ///
@@ -29,12 +29,12 @@ impl<H: Host> Segments<H> {
     /// `Corrupt` when what must be looked at is damaged.
     pub async fn offset_for_time(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         from: Offset,
         timestamp: UnixMillis,
     ) -> Result<Found> {
-        self.find_batch(host, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
+        self.find_batch(backend, budget, from, &|max_timestamp| max_timestamp >= timestamp.0).await
     }
 
     /// As [`Segments::offset_for_time`], but a batch without a timestamp is a match too, since it never expires.
@@ -43,17 +43,17 @@ impl<H: Host> Segments<H> {
     /// `Corrupt` when the index or a batch header is corrupt.
     pub async fn first_unexpired(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         from: Offset,
         cutoff: UnixMillis,
     ) -> Result<Found> {
-        self.find_batch(host, budget, from, &|max_timestamp| !(0..cutoff.0).contains(&max_timestamp)).await
+        self.find_batch(backend, budget, from, &|max_timestamp| !(0..cutoff.0).contains(&max_timestamp)).await
     }
 
     async fn find_batch(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         from: Offset,
         matches: Matches<'_>,
@@ -61,12 +61,12 @@ impl<H: Host> Segments<H> {
         let mut next = from;
         let mut mended = false;
         while let Some(view) = self.view_for_time(next, matches) {
-            let found = match self.time_in_view(host, budget, &view, from, matches).await {
+            let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
                 // A segment that was trimmed meanwhile has nothing to say.
                 Err(_) if self.inner().floor >= view.end_offset() => None,
                 Err(fault) if mended => return Err(self.suspect(&view, fault)),
-                Err(fault) => match self.mend(host, budget, &view, fault).await {
+                Err(fault) => match self.mend(backend, budget, &view, fault).await {
                     Ok(()) => {
                         mended = true;
                         continue;
@@ -99,17 +99,17 @@ impl<H: Host> Segments<H> {
 
     async fn time_in_view(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         view: &View,
         from: Offset,
         matches: Matches<'_>,
     ) -> Checked<Found> {
         for chunk in 0..view.entry_count() {
-            let entry = self.entry(host, view, chunk).await?;
+            let entry = self.entry(backend, view, chunk).await?;
             let last = view.base_offset() + u64::from(entry.last_offset());
             if entry.batches() > 0 && may_match(entry.max_timestamp(), matches) && last >= from.0 {
-                let found = self.time_in_chunk(host, budget, view, chunk, &entry, from, matches).await?;
+                let found = self.time_in_chunk(backend, budget, view, chunk, &entry, from, matches).await?;
                 if found.is_some() {
                     return Ok(found);
                 }
@@ -121,7 +121,7 @@ impl<H: Host> Segments<H> {
     #[allow(clippy::too_many_arguments)]
     async fn time_in_chunk(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         view: &View,
         chunk: u32,
@@ -136,7 +136,7 @@ impl<H: Host> Segments<H> {
             return Ok(None);
         }
         let chunk_end = (u64::from(chunk) + 1) * CHUNK_BYTES as u64;
-        let mut pieces = Pieces::new(self, host, budget, view, entry.position(), 0);
+        let mut pieces = Pieces::new(self, backend, budget, view, entry.position(), 0);
         let mut cutter = Cutter::new(entry.position());
         let mut found = None;
         let next = Cell::new(first);

@@ -5,7 +5,7 @@ use super::delete::remove_file;
 use super::files::FileKind;
 use super::sealed::SealedSegment;
 use super::segments::{Inner, Segments};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Offset, Result};
 
 /// A segment that is forgotten, and whose files are still there.
@@ -15,12 +15,12 @@ pub(super) struct Trimmed {
     sealed_bytes: Option<u64>,
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Forgets the segments that lie wholly below `log_start`, then deletes their files. When nothing lies at or
     /// above it, the active segment and what is in memory go too, and the next batch begins a new segment. A crash
     /// may leave files: [`Segments::remove_orphans`] finds them; a checkpoint from before may name files that are
     /// gone: so trim again after [`Segments::restore`]. Files that the journal refers to are spared until a later call.
-    pub async fn trim(&self, host: &H, log_start: Offset) -> Result<()> {
+    pub async fn trim(&self, backend: &B, log_start: Offset) -> Result<()> {
         let doomed = {
             let _turn = self.turn.enter(1).await;
             if self.inner().retired {
@@ -30,7 +30,7 @@ impl<H: Host> Segments<H> {
             for (base_offset, bytes) in
                 doomed.iter().filter_map(|one| Some((one.base_offset, one.sealed_bytes?)))
             {
-                self.keep_as_spare(host, base_offset, bytes).await;
+                self.keep_as_spare(backend, base_offset, bytes).await;
             }
             doomed
         };
@@ -38,7 +38,7 @@ impl<H: Host> Segments<H> {
             self.spec.open_files.forget(self.owner, base_offset);
             // The index goes last: an index without its segment is no loss, the other way round is a repair.
             for kind in [FileKind::Log, FileKind::Index] {
-                remove_file(host, &self.spec.open_files, &self.path(base_offset, kind)).await?;
+                remove_file(backend, &self.spec.open_files, &self.path(base_offset, kind)).await?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use super::budget::ReadBudget;
 use super::segments::Segments;
 use super::view::View;
 use super::walk::Walk;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Offset;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -79,17 +79,17 @@ impl Findings {
     }
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Checks everything that is stored as of now. Only a segment that is trimmed meanwhile is left out.
-    pub async fn verify(&self, host: &H, budget: &ReadBudget, visitor: &mut impl Visitor) {
-        self.verify_from(host, budget, Offset(0), visitor).await;
+    pub async fn verify(&self, backend: &B, budget: &ReadBudget, visitor: &mut impl Visitor) {
+        self.verify_from(backend, budget, Offset(0), visitor).await;
     }
 
     /// Like [`Segments::verify`], without the segments that lie wholly below a log start: a crash may have come
     /// between their deletion and the checkpoint that forgets them.
     pub async fn verify_from(
         &self,
-        host: &H,
+        backend: &B,
         budget: &ReadBudget,
         log_start: Offset,
         visitor: &mut impl Visitor,
@@ -104,21 +104,21 @@ impl<H: Host> Segments<H> {
                 visitor.gap(Offset(expected), Offset(base_offset));
             }
             next_offset = Some(view.end_offset());
-            Walk::new(self, host, budget, view, visitor).run().await;
+            Walk::new(self, backend, budget, view, visitor).run().await;
         }
     }
 
     /// Looks at the segments whose reads failed since the last look, as a whole: a read that failed only then is
     /// no damage. None when every offset from `log_start` on can be served, an index made anew for it where one is
     /// damaged.
-    pub async fn find_rot(&self, host: &H, budget: &ReadBudget, log_start: Offset) -> Option<Rot> {
+    pub async fn find_rot(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Option<Rot> {
         let suspects = std::mem::take(&mut self.inner_mut().suspects);
         let views: Vec<View> =
             self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
         for view in views {
             let base_offset = view.base_offset();
             let mut findings = Findings::default();
-            Walk::new(self, host, budget, view, &mut findings).run().await;
+            Walk::new(self, backend, budget, view, &mut findings).run().await;
             let lost = findings.lost.iter().find(|&&(_, to)| to > log_start.0);
             // With an index that the batches cannot make anew, nothing of the segment is found.
             let from = lost.map(|&(from, _)| if findings.in_index() { base_offset } else { from });
@@ -132,7 +132,7 @@ impl<H: Host> Segments<H> {
                 });
             }
             if findings.in_index()
-                && let Err(error) = self.repair_below(host, budget, base_offset, log_start).await
+                && let Err(error) = self.repair_below(backend, budget, base_offset, log_start).await
             {
                 tracing::warn!(%error, base_offset, "a damaged index is not made anew");
             }

@@ -15,7 +15,7 @@ use super::view::{EntryAt, View};
 use crate::stubborn;
 use bytes::Bytes;
 use crc32c::crc32c_append;
-use flumen_io::{Access, Host};
+use flumen_io::{Access, IoBackend};
 use flumen_model::Offset;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::CHUNK_BYTES;
@@ -25,9 +25,9 @@ use zerocopy::IntoBytes;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// One segment under check.
-pub(super) struct Walk<'a, H: Host, V> {
-    segments: &'a Segments<H>,
-    host: &'a H,
+pub(super) struct Walk<'a, B: IoBackend, V> {
+    segments: &'a Segments<B>,
+    backend: &'a B,
     budget: &'a ReadBudget,
     view: View,
     visitor: &'a mut V,
@@ -41,24 +41,24 @@ pub(super) struct Walk<'a, H: Host, V> {
     patch: Patch,
 }
 
-impl<'a, H: Host, V: Visitor> Walk<'a, H, V> {
+impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     pub(super) fn new(
-        segments: &'a Segments<H>,
-        host: &'a H,
+        segments: &'a Segments<B>,
+        backend: &'a B,
         budget: &'a ReadBudget,
         view: View,
         visitor: &'a mut V,
     ) -> Self {
         let next_offset = view.base_offset();
         let patch = Patch::new(next_offset);
-        Walk { segments, host, budget, view, visitor, next_offset, batches: Some(0), stretch: None, patch }
+        Walk { segments, backend, budget, view, visitor, next_offset, batches: Some(0), stretch: None, patch }
     }
 
     /// Walks to the end; what it brings can make the index anew.
     pub(super) async fn run(mut self) -> Patch {
         self.patch.entries = self.entries().await;
-        let (host, segments) = (self.host, self.segments);
-        match segments.spec.open_files.insist(host, || segments.log_file(host, &self.view)).await {
+        let (backend, segments) = (self.backend, self.segments);
+        match segments.spec.open_files.insist(backend, || segments.log_file(backend, &self.view)).await {
             Ok(file) => self.batches(&file).await,
             Err(fault) if self.view.disk_bytes() > 0 => {
                 self.damaged(fault);
@@ -73,7 +73,7 @@ impl<'a, H: Host, V: Visitor> Walk<'a, H, V> {
         self.patch
     }
 
-    async fn batches(&mut self, file: &H::File) {
+    async fn batches(&mut self, file: &B::File) {
         let mut cutter = Some(Cutter::new(0));
         for chunk in 0..self.view.disk_chunks() {
             match self.chunk(file, chunk).await {
@@ -169,7 +169,7 @@ impl<'a, H: Host, V: Visitor> Walk<'a, H, V> {
     }
 
     /// The index file, if there is one; its header is checked beside it.
-    async fn index_file(&mut self, seed: SegmentSeed) -> Option<H::File> {
+    async fn index_file(&mut self, seed: SegmentSeed) -> Option<B::File> {
         if self.view.index_blocks() == 0 {
             return None;
         }
@@ -193,19 +193,20 @@ impl<'a, H: Host, V: Visitor> Walk<'a, H, V> {
         Some(file)
     }
 
-    async fn open(&self, path: &Path) -> Checked<H::File> {
-        let opened = self.segments.spec.open_files.insist(self.host, || self.host.open(path, Access::READ));
+    async fn open(&self, path: &Path) -> Checked<B::File> {
+        let opened =
+            self.segments.spec.open_files.insist(self.backend, || self.backend.open(path, Access::READ));
         opened.await.map_err(|error| Fault::read(path, 0, &error))
     }
 
     /// One block of the index file, whole.
-    async fn index_bytes(&self, file: &H::File, position: u64) -> Checked<Bytes> {
+    async fn index_bytes(&self, file: &B::File, position: u64) -> Checked<Bytes> {
         let read = || self.segments.index_bytes(file, self.view.base_offset(), position);
-        self.segments.spec.open_files.insist(self.host, read).await
+        self.segments.spec.open_files.insist(self.backend, read).await
     }
 
     /// The bytes of a block of entries; its first wrong place is reported.
-    async fn index_block(&mut self, file: Option<&H::File>, seed: SegmentSeed, block: u32) -> Option<Bytes> {
+    async fn index_block(&mut self, file: Option<&B::File>, seed: SegmentSeed, block: u32) -> Option<Bytes> {
         let (base_offset, position) = (self.view.base_offset(), block_position(block));
         let bytes = match self.index_bytes(file?, position).await {
             Ok(bytes) => bytes,
@@ -227,18 +228,18 @@ impl<'a, H: Host, V: Visitor> Walk<'a, H, V> {
     }
 
     /// A chunk's bytes when they are intact as far as the index tells.
-    async fn chunk(&mut self, file: &H::File, chunk: u32) -> Checked<Bytes> {
+    async fn chunk(&mut self, file: &B::File, chunk: u32) -> Checked<Bytes> {
         let start = u64::from(chunk) * CHUNK;
         let len = (self.view.disk_blocks() - start).min(CHUNK) as usize;
         let permit = self.budget.take(len).await;
         let read = || stubborn::read_at(file, start, len);
-        let read = self.segments.spec.open_files.insist(self.host, read).await;
+        let read = self.segments.spec.open_files.insist(self.backend, read).await;
         drop(permit);
         let path = || self.segments.path(self.view.base_offset(), FileKind::Log);
         let mut bytes = read.map_err(|error| Fault::read(&path(), start, &error))?;
         let pause = self.visitor.read(bytes.len());
         if !pause.is_zero() {
-            self.host.sleep(pause).await;
+            self.backend.sleep(pause).await;
         }
         if bytes.len() < len {
             return Err(self.fault(start + bytes.len() as u64, "the file ends too early"));

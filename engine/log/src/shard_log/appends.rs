@@ -4,7 +4,7 @@ use super::{LogEvents, ShardLog};
 use crate::frames;
 use crate::group_log::GroupLog;
 use crate::journal::{Durable, Frame};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, Result};
 use flumen_replication::{Point, Write};
 use std::rc::Rc;
@@ -69,12 +69,12 @@ pub(super) fn indexes(write: &Write) -> Option<(u64, u64)> {
     Some((write.entries.first()?.index.0, write.entries.last()?.index.0))
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Queues what one Ready writes as one atomic append. What need not be synced rides with the next write or the idle mark.
     ///
     /// # Panics
     /// When it has a point: that is for [`ShardLog::install`].
-    pub fn write(&self, log: &GroupLog<H>, number: u64, write: &Write) {
+    pub fn write(&self, log: &GroupLog<B>, number: u64, write: &Write) {
         assert!(write.point.is_none(), "a point is installed");
         let group = log.group();
         if let Some(hard_state) = write.hard_state {

@@ -8,7 +8,7 @@ use crate::group_state::GroupState;
 use crate::journal::{Frame, FrameKind, frame_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{GroupId, Result};
 use flumen_replication::Point;
@@ -25,7 +25,7 @@ const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 4;
 const AT_ONCE_PRESSED: usize = 32;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Checkpoints start below this many free files: half the ring, so that spreading keeps ahead of appends.
     pub(super) fn free_files_wanted(&self) -> usize {
         (self.spec.journal_files / 2).max(3)
@@ -39,7 +39,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Whether a group has more in no segment than its checkpoint may carry. All together carry one journal file at most.
-    pub(super) fn has_much_unspread(&self, log: &GroupLog<H>) -> bool {
+    pub(super) fn has_much_unspread(&self, log: &GroupLog<B>) -> bool {
         let share = self.spec.journal_file_bytes / self.groups.borrow().len().max(1) as u64;
         log.segments()
             .is_some_and(|segments| segments.unspread_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
@@ -74,7 +74,7 @@ impl<H: Host> ShardLog<H> {
         let groups = self.by_file.borrow_mut().remove(&oldest.seq).unwrap_or_default();
         let logs: Vec<_> = groups.into_iter().filter_map(|group| self.group(group)).collect();
         let mut open = logs.clone();
-        let mut since = self.host.now();
+        let mut since = self.backend.now();
         while logs.iter().any(|log| log.needs(oldest.seq)) {
             // An entry that is not committed yet is in no checkpoint: its group's comes once it is applied, or replaced.
             let applied: Vec<_> = open.extract_if(.., |log| log.has_applied(oldest.seq)).collect();
@@ -98,7 +98,7 @@ impl<H: Host> ShardLog<H> {
     /// Waits until something is committed or durable. What a group without a quorum has open is put aside after a while.
     async fn wait_for_commits(
         &self,
-        open: &[Rc<GroupLog<H>>],
+        open: &[Rc<GroupLog<B>>],
         since: &mut Mono,
         events: &dyn LogEvents,
     ) -> Result<()> {
@@ -108,12 +108,12 @@ impl<H: Host> ShardLog<H> {
             return Ok(());
         }
         // Either will do: under load it is woken all the time.
-        let _ = timeout(&self.host, QUORUM_PATIENCE, woken).await;
-        if self.host.now().since(*since) >= QUORUM_PATIENCE && !self.closing.get() {
+        let _ = timeout(&self.backend, QUORUM_PATIENCE, woken).await;
+        if self.backend.now().since(*since) >= QUORUM_PATIENCE && !self.closing.get() {
             for log in open.iter().filter(|log| Self::has_others(log)) {
                 self.checkpoint_open(log, events).await?;
             }
-            *since = self.host.now();
+            *since = self.backend.now();
         }
         Ok(())
     }
@@ -121,15 +121,16 @@ impl<H: Host> ShardLog<H> {
     /// Checkpoints those that still need a file, a few at a time: a bounded number of segments is synced at once.
     async fn checkpoint_all(
         self: &Rc<Self>,
-        logs: &[Rc<GroupLog<H>>],
+        logs: &[Rc<GroupLog<B>>],
         file_seq: u64,
         events: &Rc<dyn LogEvents>,
     ) -> Result<()> {
         let mut running = VecDeque::new();
         for log in logs.iter().filter(|log| log.needs(file_seq)) {
             let (this, log, events) = (self.clone(), log.clone(), events.clone());
-            running
-                .push_back(Box::pin(self.host.spawn(async move { this.checkpoint(&log, &*events).await })));
+            running.push_back(Box::pin(
+                self.backend.spawn(async move { this.checkpoint(&log, &*events).await }),
+            ));
             while running.len() >= self.checkpoints_at_once() {
                 running.pop_front().expect("there are some").await?;
             }
@@ -149,7 +150,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Spreads a group's batches unless they are few, makes them durable and queues the group's checkpoint.
-    pub async fn checkpoint(&self, log: &Rc<GroupLog<H>>, events: &dyn LogEvents) -> Result<()> {
+    pub async fn checkpoint(&self, log: &Rc<GroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
         let life = log.life();
         if let Some(machine) = events.large_machine(log.group()) {
             log.checkpoint_bytes.set(machine.bytes);
@@ -166,7 +167,7 @@ impl<H: Host> ShardLog<H> {
         let mut state = log.state().clone();
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
-            segments.sync(&self.host).await?;
+            segments.sync(&self.backend).await?;
         }
         state.machine = machine;
         if !log.is_removed() && log.life() == life {

@@ -5,13 +5,13 @@ use super::{LogEvents, ShardLog};
 use crate::group_log::GroupLog;
 use crate::group_state::GroupState;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Takes over an image's term and log start, and what it says of the records up to `end`, which are here.
-    pub fn follow_image(&self, log: &GroupLog<H>, image: &GroupState, end: Offset) {
+    pub fn follow_image(&self, log: &GroupLog<B>, image: &GroupState, end: Offset) {
         let mut state = log.state().clone();
         state.start.index = state.start.index.max(image.start.index);
         state.start.term = state.start.term.max(image.start.term);
@@ -28,7 +28,7 @@ impl<H: Host> ShardLog<H> {
     /// [`Code::Corrupt`] for what is none, or what the disk says.
     pub async fn copy(
         &self,
-        log: &Rc<GroupLog<H>>,
+        log: &Rc<GroupLog<B>>,
         image: &GroupState,
         (runs, end): (&[Bytes], Offset),
         events: &dyn LogEvents,
@@ -43,7 +43,7 @@ impl<H: Host> ShardLog<H> {
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_image(log, image, end);
-        segments.spread(&self.host, true, events.roll_limits(log.group())).await?;
+        segments.spread(&self.backend, true, events.roll_limits(log.group())).await?;
         segments.evict(usize::MAX);
         Ok(())
     }

@@ -5,21 +5,21 @@ use super::{LogEvents, RollLimits, ShardLog};
 use crate::group_log::GroupLog;
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Stop};
 use flumen_model::node::limits::FILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
 /// One group's missing records on their way.
-pub struct Filling<H: Host> {
-    log: Rc<GroupLog<H>>,
-    part: Rc<Segments<H>>,
+pub struct Filling<B: IoBackend> {
+    log: Rc<GroupLog<B>>,
+    part: Rc<Segments<B>>,
     /// All that was missing below is in the part, or was deleted.
     next: Offset,
 }
 
-impl<H: Host> Filling<H> {
+impl<B: IoBackend> Filling<B> {
     /// What comes next: from its first offset on, and never beyond the second. `None` when nothing is missing.
     pub fn wanted(&self) -> Option<(Offset, Offset)> {
         let (from, to) = self.log.missing().first().copied()?;
@@ -27,18 +27,18 @@ impl<H: Host> Filling<H> {
     }
 }
 
-impl<H: Host> Drop for Filling<H> {
+impl<B: IoBackend> Drop for Filling<B> {
     fn drop(&mut self) {
         self.log.segments().iter().for_each(|segments| segments.end_part());
     }
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Begins to fill what a group is missing; one at a time for each group.
     ///
     /// # Panics
     /// For a group without records.
-    pub async fn begin_fill(&self, log: &Rc<GroupLog<H>>) -> Filling<H> {
+    pub async fn begin_fill(&self, log: &Rc<GroupLog<B>>) -> Filling<B> {
         let part = log.segments().expect("only records are ever missing").begin_part().await;
         Filling { log: log.clone(), part, next: Offset(0) }
     }
@@ -50,7 +50,7 @@ impl<H: Host> ShardLog<H> {
     /// nothing, anything else is a failed device.
     pub async fn fill(
         &self,
-        filling: &mut Filling<H>,
+        filling: &mut Filling<B>,
         (runs, end): (&[Bytes], Offset),
         events: &dyn LogEvents,
     ) -> Result<()> {
@@ -61,7 +61,7 @@ impl<H: Host> ShardLog<H> {
         }
         let (log, part) = (&filling.log, &filling.part);
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.group()) };
-        part.spread(&self.host, true, roll).await?;
+        part.spread(&self.backend, true, roll).await?;
         part.evict(usize::MAX);
         let segment_bytes = events.roll_limits(log.group()).segment_bytes.min(FILL_SEGMENT_BYTES);
         match filling.wanted().is_none() || part.stored_bytes() >= segment_bytes {
@@ -74,34 +74,34 @@ impl<H: Host> ShardLog<H> {
     ///
     /// # Errors
     /// As [`ShardLog::fill`].
-    pub async fn join(&self, filling: &Filling<H>, events: &dyn LogEvents) -> Result<()> {
+    pub async fn join(&self, filling: &Filling<B>, events: &dyn LogEvents) -> Result<()> {
         let Filling { log, part, next } = filling;
         let is_known = log.missing().first().is_none_or(|(from, _)| from >= next);
         if is_known && part.stored_bytes() == 0 {
             return Ok(());
         }
-        part.finish(&self.host).await?;
+        part.finish(&self.backend).await?;
         self.spread(log, events, true).await?;
         let segments = log.segments().expect("only records are ever missing");
-        if !segments.join(&self.host, part).await? {
+        if !segments.join(&self.backend, part).await? {
             return Err(Error::new(Code::DiskFull, "older records are in no segment yet, for lack of space"));
         }
         // In the same turn: a checkpoint has both or none.
         log.note_filled(*next);
         // Retention may have passed some of it on its way.
-        segments.trim(&self.host, log.log_start()).await?;
+        segments.trim(&self.backend, log.log_start()).await?;
         self.checkpoint(log, events).await
     }
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Damaged records of a group that other replicas have, the next ones: see [`Segments::rotten`].
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn rotten(&self, log: &GroupLog<H>) -> Result<Option<(Offset, Offset)>> {
+    pub async fn rotten(&self, log: &GroupLog<B>) -> Result<Option<(Offset, Offset)>> {
         match log.segments() {
-            Some(segments) => segments.rotten(&self.host, &self.budget, log.log_start()).await,
+            Some(segments) => segments.rotten(&self.backend, &self.budget, log.log_start()).await,
             None => Ok(None),
         }
     }
@@ -112,13 +112,13 @@ impl<H: Host> ShardLog<H> {
     /// [`Code::Corrupt`] for what is none or does not fit; anything else is a failed device.
     pub async fn rewrite(
         &self,
-        log: &GroupLog<H>,
+        log: &GroupLog<B>,
         (from, to): (Offset, Offset),
         (runs, end): (&[Bytes], Offset),
     ) -> Result<()> {
         let batches = checked(runs, (from, to.min(end)))?;
         let segments = log.segments().expect("only records are ever damaged");
-        segments.rewrite(&self.host, &batches, end.clamp(from, to)).await
+        segments.rewrite(&self.backend, &batches, end.clamp(from, to)).await
     }
 }
 

@@ -9,7 +9,7 @@ use crate::group_state::GroupState;
 use crate::journal::Frame;
 use crate::superblock::Feature;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, Offset, Result};
 use flumen_replication::{HardState, Term, Write};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ pub struct Image {
     pub machine: Bytes,
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Writes a Ready with a point: the group's log begins anew behind it. After a crash all of that counts or nothing.
     /// Stored records stay; those between them and the point are a hole, noted in [`GroupState::holes`]: a replica with one
     /// has not all that it would have to serve. Nothing else of the group may be written or applied until this returns, and
@@ -40,7 +40,7 @@ impl<H: Host> ShardLog<H> {
     /// When the write has no point, or one below what is applied here.
     pub async fn install(
         &self,
-        log: &Rc<GroupLog<H>>,
+        log: &Rc<GroupLog<B>>,
         number: u64,
         write: &Write,
         image: Image,
@@ -56,7 +56,7 @@ impl<H: Host> ShardLog<H> {
             let mut state = log.state().clone();
             if let Some(segments) = log.segments() {
                 state.segments = segments.state().encode();
-                segments.sync(&self.host).await?;
+                segments.sync(&self.backend).await?;
             }
             // Missing records may have come meanwhile.
             if state.holes == log.state().holes {

@@ -7,17 +7,17 @@ use crate::frames;
 use crate::group_log::GroupLog;
 use crate::journal::{FrameKind, Ticket};
 use bytes::{BufMut, BytesMut};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Pieces;
 use flumen_replication::Write;
 
 /// One part: making and writing it keeps the core busy for some 50 µs.
 const PART_BYTES: usize = 64 * 1024;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Queues the checkpoint of a group without segments; the applied point is that of this call. A crash or the node's end
     /// in the middle leaves the one before.
-    pub(super) async fn checkpoint_in_parts(&self, log: &GroupLog<H>, machine: Pieces) {
+    pub(super) async fn checkpoint_in_parts(&self, log: &GroupLog<B>, machine: Pieces) {
         log.forget_machine();
         let (state, life) = (log.state().clone(), log.life());
         let (group, point, sequence) = (log.group(), state.start.clone(), self.next_checkpoint());

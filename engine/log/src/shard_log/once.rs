@@ -8,7 +8,7 @@ use crate::group_log::GroupLog;
 use crate::journal::{FrameKind, frame_bytes};
 use crate::reference::{Reference, Spot};
 use crate::segment::{BatchRef, Gate, Run, Segments};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::RUN_BYTES_IN_FLIGHT_MAX;
 use flumen_model::{Code, GroupId, Offset, Result};
 use flumen_replication::{EntryKind, Write};
@@ -114,14 +114,14 @@ impl Once {
     }
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Says that the directory has the feature: from now on long runs are written once.
     pub(crate) fn write_once(&self) {
         self.once.is_on.set(true);
     }
 
     /// The run of a Ready's batches, if they are one.
-    pub(super) fn plan_run(&self, log: &GroupLog<H>, write: &Write) -> Option<Run<H>> {
+    pub(super) fn plan_run(&self, log: &GroupLog<B>, write: &Write) -> Option<Run<B>> {
         let (segments, first) = (log.segments()?, write.entries.first()?.index.0);
         segments.replace_from(first);
         let bytes_min = self.spec.limits.write_once_bytes_min;
@@ -159,7 +159,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Writes a run, and its append behind it.
-    pub(super) fn begin_run(&self, run: Run<H>, append: Append) {
+    pub(super) fn begin_run(&self, run: Run<B>, append: Append) {
         let (group, once) = (append.what.group(), &self.once);
         let log = self.group(group).expect("a group that is written to is here");
         let this = self.this.upgrade().expect("it is borrowed");
@@ -169,17 +169,17 @@ impl<H: Host> ShardLog<H> {
         if once.bytes_since_checkpoints.get() >= self.journal_bytes() / CHECKPOINT_PART {
             self.checkpoint_referred();
         }
-        drop(self.host.spawn(async move { this.write_run(&log, number, run).await }));
+        drop(self.backend.spawn(async move { this.write_run(&log, number, run).await }));
     }
 
-    async fn write_run(&self, log: &GroupLog<H>, number: u64, run: Run<H>) {
+    async fn write_run(&self, log: &GroupLog<B>, number: u64, run: Run<B>) {
         let (segments, once) = (log.segments().expect("only partitions have runs"), &self.once);
         let (spots, bytes) = (run.spots.clone(), run.bytes() as u64);
         let permit = once.device.enter(run.bytes()).await;
         // Copying takes long: whoever was just told of an ack goes first.
-        self.host.yield_now().await;
-        once.writing_since.borrow_mut().insert(number, self.host.now());
-        let written = segments.write_run(&self.host, run).await;
+        self.backend.yield_now().await;
+        once.writing_since.borrow_mut().insert(number, self.backend.now());
+        let written = segments.write_run(&self.backend, run).await;
         once.writing_since.borrow_mut().remove(&number);
         drop(permit);
         match written {
@@ -215,7 +215,7 @@ impl<H: Host> ShardLog<H> {
     /// How long the device has been busy with one write that acks wait for.
     pub fn writing_for(&self) -> Duration {
         let since = self.once.writing_since.borrow().values().min().copied();
-        since.map_or(Duration::ZERO, |since| self.host.now().since(since)).max(self.journal.writing_for())
+        since.map_or(Duration::ZERO, |since| self.backend.now().since(since)).max(self.journal.writing_for())
     }
 
     /// Lets go of a group's segments below an offset: see [`Segments::trim`]. Files that the journal refers to go once it does no
@@ -223,21 +223,21 @@ impl<H: Host> ShardLog<H> {
     ///
     /// # Errors
     /// What the filesystem says.
-    pub async fn trim(&self, log: &Rc<GroupLog<H>>, to: Offset) -> Result<()> {
+    pub async fn trim(&self, log: &Rc<GroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
         let before = segments.segments();
-        segments.trim(&self.host, to).await?;
+        segments.trim(&self.backend, to).await?;
         self.bump(|stats| stats.segments_deleted += before.saturating_sub(segments.segments()) as u64);
         while let Some(index) = segments.last_spared()
             && self.checkpointed_up_to(log, index).await
         {
-            segments.trim(&self.host, to).await?;
+            segments.trim(&self.backend, to).await?;
         }
         Ok(())
     }
 
     /// Has a checkpoint written as soon as an index is applied, and waits until it is durable; false when that will not be.
-    pub async fn checkpointed_up_to(&self, log: &GroupLog<H>, index: u64) -> bool {
+    pub async fn checkpointed_up_to(&self, log: &GroupLog<B>, index: u64) -> bool {
         while log.checkpoint_index() < index {
             if self.closing.get() || log.is_removed() {
                 return false;
@@ -245,7 +245,7 @@ impl<H: Host> ShardLog<H> {
             if log.state().start.index.0 >= index {
                 self.checkpoint_soon(log.group());
             }
-            self.host.sleep(LOOK_AGAIN).await;
+            self.backend.sleep(LOOK_AGAIN).await;
         }
         true
     }

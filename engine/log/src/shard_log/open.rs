@@ -9,21 +9,21 @@ use crate::group_log::GroupLog;
 use crate::journal::frame_bytes;
 use crate::recovery::append_bytes_max;
 use crate::superblock::Feature;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_replication::Write;
 use std::rc::Rc;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Whether others vote in a group: a sole voter commits all that is durable here.
-    pub(super) fn has_others(log: &GroupLog<H>) -> bool {
+    pub(super) fn has_others(log: &GroupLog<B>) -> bool {
         let state = log.state();
         !state.start.conf.is_sole_voter(state.replica)
     }
 
     /// Writes a group's checkpoint with its open entries, as one append. Nothing happens when some of them commit meanwhile:
     /// then the usual way is open again. Nor when they are more than an append takes.
-    pub(super) async fn checkpoint_open(&self, log: &Rc<GroupLog<H>>, events: &dyn LogEvents) -> Result<()> {
+    pub(super) async fn checkpoint_open(&self, log: &Rc<GroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
         self.take_on(Feature::Cluster).await?;
         self.spread(log, events, true).await?;
         let Some(machine) = events.machine_snapshot(log.group()).filter(|_| !log.is_removed()) else {
@@ -34,7 +34,7 @@ impl<H: Host> ShardLog<H> {
         state.machine = machine;
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
-            segments.sync(&self.host).await?;
+            segments.sync(&self.backend).await?;
         }
         let Some(open) = events.open_entries(log.group()) else { return Ok(()) };
         let applied = log.state().start.index;
@@ -61,7 +61,7 @@ impl<H: Host> ShardLog<H> {
     }
 
     /// Large appends are taken from the next time on, unless even they are too small.
-    async fn make_place(&self, log: &GroupLog<H>, bytes: usize) -> Result<()> {
+    async fn make_place(&self, log: &GroupLog<B>, bytes: usize) -> Result<()> {
         if !self.journal.takes_large() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
             self.take_on(Feature::LargeBatches).await?;
             self.journal.take_large();

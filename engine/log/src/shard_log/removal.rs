@@ -3,11 +3,11 @@
 use super::ShardLog;
 use crate::frames;
 use crate::segment::{self, Segments};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{GroupId, PartitionNumber, Result, TopicId};
 use std::path::PathBuf;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Forgets a group: its frames need no checkpoint any more. To a cluster's member it may come back as another replica.
     /// Its files go with [`ShardLog::delete_topic`].
     pub fn remove_group(&self, group: GroupId) {
@@ -33,7 +33,7 @@ impl<H: Host> ShardLog<H> {
     /// repeated.
     pub async fn delete_topic(&self, topic: TopicId) -> Result<()> {
         let (topic, trash) = (self.spec.topic_dir(topic), self.spec.trash_dir());
-        self.space.note(segment::delete_all(&self.host, &self.open_files, &topic, &trash).await)
+        self.space.note(segment::delete_all(&self.backend, &self.open_files, &topic, &trash).await)
     }
 
     /// Moves a partition's files into the trash, durably, before its group comes back as another replica; and says whether it had
@@ -43,7 +43,7 @@ impl<H: Host> ShardLog<H> {
             self.room.notified().await;
         }
         let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
-        let moved = segment::move_to_trash(&self.host, &self.open_files, &partition, &trash).await;
+        let moved = segment::move_to_trash(&self.backend, &self.open_files, &partition, &trash).await;
         self.space.note(moved).map(|doomed| doomed.is_some())
     }
 
@@ -52,19 +52,19 @@ impl<H: Host> ShardLog<H> {
     /// # Errors
     /// What the filesystem says.
     pub async fn stored_topics(&self) -> Result<Vec<TopicId>> {
-        let entries = segment::list(&self.host, &self.open_files, &self.spec.dir.join("t")).await?;
+        let entries = segment::list(&self.backend, &self.open_files, &self.spec.dir.join("t")).await?;
         let topic = |entry: &PathBuf| entry.file_name()?.to_str()?.parse().ok().map(TopicId);
         Ok(entries.iter().filter_map(topic).collect())
     }
 
     /// Finishes deletions that a crash cut short.
     pub async fn empty_trash(&self) -> Result<()> {
-        let emptied = segment::empty_trash(&self.host, &self.open_files, &self.spec.trash_dir()).await;
+        let emptied = segment::empty_trash(&self.backend, &self.open_files, &self.spec.trash_dir()).await;
         self.space.note(emptied)
     }
 
     /// Removes the directory of a topic that has no partition here any more, if it is there and empty.
     pub async fn tidy_topic(&self, topic: TopicId) {
-        let _ = self.host.remove_dir(&self.spec.topic_dir(topic)).await;
+        let _ = self.backend.remove_dir(&self.spec.topic_dir(topic)).await;
     }
 }

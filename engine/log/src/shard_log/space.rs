@@ -6,7 +6,7 @@
 use super::ShardLog;
 use crate::group_log::GroupLog;
 use crate::segment::write_failed;
-use flumen_io::{Access, File, Host, PathKind};
+use flumen_io::{Access, File, IoBackend, PathKind};
 use flumen_model::{Code, Error, GroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// What a shard knows of its space.
-pub(super) struct Space<H: Host> {
+pub(super) struct Space<B: IoBackend> {
     /// Users' records are refused.
     full: Cell<bool>,
     /// While full: the free bytes at the last look, and the most that were seen, capped at `limits.disk_refuse_bytes`.
@@ -27,11 +27,11 @@ pub(super) struct Space<H: Host> {
     /// Something other than spreading found no room.
     wanted: Cell<bool>,
     /// Groups whose batches found no room in a segment.
-    starved: RefCell<BTreeMap<GroupId, Rc<GroupLog<H>>>>,
+    starved: RefCell<BTreeMap<GroupId, Rc<GroupLog<B>>>>,
 }
 
-impl<H: Host> Default for Space<H> {
-    fn default() -> Space<H> {
+impl<B: IoBackend> Default for Space<B> {
+    fn default() -> Space<B> {
         Space {
             full: Cell::new(false),
             margin: Cell::default(),
@@ -43,13 +43,13 @@ impl<H: Host> Default for Space<H> {
     }
 }
 
-impl<H: Host> Space<H> {
+impl<B: IoBackend> Space<B> {
     pub(super) fn is_full(&self) -> bool {
         self.full.get()
     }
 
     /// A group's batches stay in memory and journal for lack of room.
-    pub(super) fn starve(&self, log: &Rc<GroupLog<H>>, error: &Error) {
+    pub(super) fn starve(&self, log: &Rc<GroupLog<B>>, error: &Error) {
         self.starved.borrow_mut().insert(log.group(), log.clone());
         self.refuse(&error.message);
     }
@@ -85,7 +85,7 @@ impl<H: Host> Space<H> {
     }
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// True while users' records are refused for lack of space.
     pub fn is_full(&self) -> bool {
         self.space.is_full()
@@ -105,7 +105,7 @@ impl<H: Host> ShardLog<H> {
     /// What the filesystem says, other than that it is full. Nothing is lost with that: look again.
     pub async fn watch_space(&self) -> Result<u64> {
         let limits = &self.spec.limits;
-        self.open_files.recover(self.host.now());
+        self.open_files.recover(self.backend.now());
         self.keep_descriptor().await;
         let free = self.free_bytes().await?;
         let was_starved = self.space.is_starved();
@@ -133,7 +133,7 @@ impl<H: Host> ShardLog<H> {
         }
         let spare_bytes = if short || self.is_full() { 0 } else { limits.spare_bytes_max };
         if self.once.is_on.get() {
-            self.open_files.tend_spares(&self.host, self.spec.dir.join("spare"), spare_bytes).await;
+            self.open_files.tend_spares(&self.backend, self.spec.dir.join("spare"), spare_bytes).await;
         }
         Ok(free)
     }
@@ -142,15 +142,19 @@ impl<H: Host> ShardLog<H> {
     async fn keep_descriptor(&self) {
         if self.journal.free_files() == 0 {
             let path = self.reserve_path();
-            drop(self.open_files.ask(&self.host, || self.host.open(&path, Access::READ)).await);
+            drop(self.open_files.ask(&self.backend, || self.backend.open(&path, Access::READ)).await);
         }
     }
 
     async fn free_bytes(&self) -> Result<u64> {
         let dir: &Path = &self.spec.dir;
-        let space = self.open_files.insist(&self.host, || self.host.space(dir)).await.map_err(|error| {
-            Error::new(Code::LogFailed, format!("cannot read the free space of {}: {error}", dir.display()))
-        })?;
+        let space =
+            self.open_files.insist(&self.backend, || self.backend.space(dir)).await.map_err(|error| {
+                Error::new(
+                    Code::LogFailed,
+                    format!("cannot read the free space of {}: {error}", dir.display()),
+                )
+            })?;
         Ok(space.free)
     }
 
@@ -167,7 +171,7 @@ impl<H: Host> ShardLog<H> {
             return Ok(());
         }
         // The file of another size that an earlier run left is room for this one.
-        let found = match self.open_files.insist(&self.host, || self.host.path_kind(&path)).await {
+        let found = match self.open_files.insist(&self.backend, || self.backend.path_kind(&path)).await {
             Ok(PathKind::File(found)) => found,
             _ => 0,
         };
@@ -187,19 +191,19 @@ impl<H: Host> ShardLog<H> {
 
     async fn make_reserve(&self, path: &Path, bytes: u64) -> Result<()> {
         let failed = |doing, error| write_failed(path, doing, &error);
-        let (host, files) = (&self.host, &self.open_files);
-        let opened = files.insist(host, || host.open(path, Access::WRITE)).await;
+        let (backend, files) = (&self.backend, &self.open_files);
+        let opened = files.insist(backend, || backend.open(path, Access::WRITE)).await;
         let file = opened.map_err(|error| failed("create", error))?;
         // Another size may have been configured before.
-        files.insist(host, || file.truncate(0)).await.map_err(|error| failed("cut", error))?;
-        let allocated = files.insist(host, || file.allocate(0, bytes)).await;
+        files.insist(backend, || file.truncate(0)).await.map_err(|error| failed("cut", error))?;
+        let allocated = files.insist(backend, || file.allocate(0, bytes)).await;
         allocated.map_err(|error| failed("reserve space in", error))
     }
 
     /// Gives the reserve back to the filesystem.
     async fn release_reserve(&self) -> Result<()> {
         let path = self.reserve_path();
-        match self.open_files.insist(&self.host, || self.host.remove_file(&path)).await {
+        match self.open_files.insist(&self.backend, || self.backend.remove_file(&path)).await {
             Ok(()) if self.space.reserve.replace(false) => {
                 tracing::warn!(
                     bytes = self.spec.reserve_bytes,

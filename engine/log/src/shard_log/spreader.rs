@@ -4,11 +4,11 @@
 
 use super::{LogEvents, ShardLog};
 use crate::group_log::GroupLog;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Result};
 use std::rc::Rc;
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Spreads what has become enough and keeps the cache in its budget, until [`ShardLog::close`]. An error is a
     /// failed write other than a full disk: the process must end.
     pub async fn run_spreader(&self, events: Rc<dyn LogEvents>) -> Result<()> {
@@ -17,7 +17,7 @@ impl<H: Host> ShardLog<H> {
             match next {
                 Some(log) => {
                     // Putting a step together takes long: whoever was just told of an ack goes first.
-                    self.host.yield_now().await;
+                    self.backend.yield_now().await;
                     log.spread_queued.set(false);
                     self.spread(&log, &*events, false).await?;
                     // Under load the queue is never empty.
@@ -39,7 +39,7 @@ impl<H: Host> ShardLog<H> {
 
     pub(super) async fn spread(
         &self,
-        log: &Rc<GroupLog<H>>,
+        log: &Rc<GroupLog<B>>,
         events: &dyn LogEvents,
         force: bool,
     ) -> Result<()> {
@@ -48,7 +48,7 @@ impl<H: Host> ShardLog<H> {
             return Ok(());
         }
         let roll = events.roll_limits(log.group());
-        match segments.spread(&self.host, force, roll).await {
+        match segments.spread(&self.backend, force, roll).await {
             Ok(done) => {
                 self.bump(|stats| {
                     stats.spread_bytes += done.bytes;

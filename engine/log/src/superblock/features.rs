@@ -3,7 +3,7 @@
 
 use super::{COPIES, Superblock};
 use crate::shard_log::ShardLog;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -100,8 +100,8 @@ impl Superblock {
     ///
     /// # Errors
     /// The disk. Then nothing that needs the feature may be written; what was there is intact.
-    pub async fn take_on<H: Host>(host: &H, dir: &Path, feature: Feature) -> Result<()> {
-        let taken = Superblock::amend(host, dir, |block| {
+    pub async fn take_on<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
+        let taken = Superblock::amend(backend, dir, |block| {
             block.features |= feature as u64;
             Ok(())
         });
@@ -116,8 +116,8 @@ impl Superblock {
     ///
     /// # Errors
     /// The disk.
-    pub async fn rename<H: Host>(host: &H, dir: &Path, name: &str) -> Result<()> {
-        let renamed = Superblock::amend(host, dir, |block| {
+    pub async fn rename<B: IoBackend>(backend: &B, dir: &Path, name: &str) -> Result<()> {
+        let renamed = Superblock::amend(backend, dir, |block| {
             name.clone_into(&mut block.node_name);
             Ok(())
         });
@@ -126,25 +126,25 @@ impl Superblock {
 
     /// Changes a running node's superblock, durably in both copies; false when both were so already. A refusal changes
     /// nothing.
-    pub(super) async fn amend<H: Host>(
-        host: &H,
+    pub(super) async fn amend<B: IoBackend>(
+        backend: &B,
         dir: &Path,
         change: impl Fn(&mut Superblock) -> Result<()>,
     ) -> Result<bool> {
         let path = dir.join(COPIES[0]);
         let _turn = loop {
-            match host.lock(&path).await {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => host.sleep(TURN_EVERY).await,
+            match backend.lock(&path).await {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => backend.sleep(TURN_EVERY).await,
                 locked => break locked.map_err(|error| super::failed(&path, "locked", &error))?,
             }
         };
-        let Some((mut block, _)) = Superblock::read(host, dir).await? else {
+        let Some((mut block, _)) = Superblock::read(backend, dir).await? else {
             return Err(Error::new(Code::Corrupt, format!("{} has lost its superblock", dir.display())));
         };
         change(&mut block)?;
         let mut holders = 0;
         for name in COPIES {
-            let copy = super::read(host, &dir.join(name)).await?;
+            let copy = super::read(backend, &dir.join(name)).await?;
             let copy = copy.as_deref().and_then(Superblock::decode);
             holders += usize::from(
                 copy.is_some_and(|copy| Superblock { sequence: block.sequence, ..copy } == block),
@@ -154,20 +154,20 @@ impl Superblock {
             return Ok(false);
         }
         for _ in COPIES {
-            block.store(host, dir).await?;
+            block.store(backend, dir).await?;
         }
         Ok(true)
     }
 }
 
-impl<H: Host> ShardLog<H> {
+impl<B: IoBackend> ShardLog<B> {
     /// Has the node's directory take on a feature; see [`Superblock::take_on`].
     ///
     /// # Errors
     /// As there.
     pub async fn take_on(&self, feature: Feature) -> Result<()> {
         let dir = self.spec.dir.parent().expect("a shard lies in a node's directory");
-        Superblock::take_on(&self.host, dir, feature).await?;
+        Superblock::take_on(&self.backend, dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
         if feature == Feature::WriteOnce {
             self.write_once();

@@ -2,7 +2,7 @@
 //! directory is never another node, and a node never another directory: a wiped disk must not vote under its old name.
 
 use super::{Feature, LAYOUT_BYTES, Superblock};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, NodeId, Result};
 use std::path::Path;
 use uuid::Uuid;
@@ -63,8 +63,8 @@ impl Superblock {
     /// # Errors
     /// [`Code::InvalidRequest`], and nothing is changed, when the directory is in another cluster or another node of this one,
     /// or when a node is said to have another directory than the one that it formed the cluster with. The disk.
-    pub async fn join<H: Host>(host: &H, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
-        let joined = Superblock::amend(host, dir, |block| {
+    pub async fn join<B: IoBackend>(backend: &B, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
+        let joined = Superblock::amend(backend, dir, |block| {
             block.refuse_other(dir, cluster, member)?;
             block.features |= Feature::Cluster as u64;
             (block.cluster_id, block.member) = (cluster, Some(member.clone()));

@@ -2,7 +2,7 @@
 
 use super::*;
 use flumen_io::Machine;
-use flumen_io::mem::{DiskOp, MemHost, MemMachine, MemWorld};
+use flumen_io::mem::{DiskOp, MemBackend, MemMachine, MemWorld};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -67,13 +67,13 @@ fn no_bit_of_a_copy_may_flip() {
 /// Runs a main on a machine with a data directory.
 fn on<T: Send + 'static, F: Future<Output = T> + 'static>(
     machine: MemMachine,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) -> Option<T> {
     let (tx, rx) = mpsc::channel();
-    let main = move |host: MemHost| async move {
-        host.create_dir_all(Path::new(DIR)).await.expect("made");
-        host.sync_dir(Path::new("/")).await.expect("flushed");
-        tx.send(main(host).await).expect("the test waits");
+    let main = move |backend: MemBackend| async move {
+        backend.create_dir_all(Path::new(DIR)).await.expect("made");
+        backend.sync_dir(Path::new("/")).await.expect("flushed");
+        tx.send(main(backend).await).expect("the test waits");
     };
     machine.run(vec![main]).expect("the run ends");
     rx.try_recv().ok()
@@ -82,11 +82,11 @@ fn on<T: Send + 'static, F: Future<Output = T> + 'static>(
 /// A world with a superblock written this many times.
 fn stored(times: u64) -> MemWorld {
     let world = MemWorld::new();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let mut block = Superblock { sequence: 0, ..sample() };
-        block.create(&host, Path::new(DIR)).await.expect("made");
+        block.create(&backend, Path::new(DIR)).await.expect("made");
         for _ in 0..times {
-            block.store(&host, Path::new(DIR)).await.expect("stored");
+            block.store(&backend, Path::new(DIR)).await.expect("stored");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
@@ -94,7 +94,7 @@ fn stored(times: u64) -> MemWorld {
 }
 
 fn loaded(world: &MemWorld) -> Result<Option<Superblock>> {
-    let main = |host: MemHost| async move { Superblock::load(&host, Path::new(DIR)).await };
+    let main = |backend: MemBackend| async move { Superblock::load(&backend, Path::new(DIR)).await };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends")
 }
 
@@ -139,10 +139,10 @@ fn with_both_copies_damaged_nothing_is_guessed() {
 fn a_newer_format_or_an_unknown_feature_is_refused_with_both_versions() {
     let refused = |change: fn(&mut Superblock)| {
         let world = MemWorld::new();
-        let main = move |host: MemHost| async move {
+        let main = move |backend: MemBackend| async move {
             let mut block = sample();
             change(&mut block);
-            block.create(&host, Path::new(DIR)).await.expect("made");
+            block.create(&backend, Path::new(DIR)).await.expect("made");
         };
         on(MemMachine::new(world.clone(), 1), main).expect("it ends");
         loaded(&world).map_err(|error| (error.code, error.message))
@@ -163,11 +163,11 @@ fn a_crash_at_any_moment_leaves_the_superblock_before_or_after() {
     for seed in 0..300 {
         let world = if seed % 3 == 0 { MemWorld::new() } else { stored(seed % 5) };
         let before = loaded(&world).expect("readable").map(|block| block.sequence);
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let dir = Path::new(DIR);
-            match Superblock::load(&host, dir).await.expect("readable") {
-                None => Superblock { sequence: 0, ..sample() }.create(&host, dir).await.expect("made"),
-                Some(mut block) => block.store(&host, dir).await.expect("stored"),
+            match Superblock::load(&backend, dir).await.expect("readable") {
+                None => Superblock { sequence: 0, ..sample() }.create(&backend, dir).await.expect("made"),
+                Some(mut block) => block.store(&backend, dir).await.expect("stored"),
             }
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 3));
@@ -188,8 +188,9 @@ fn what_was_loaded_once_is_there_after_a_power_loss_whoever_wrote_it_was_killed(
     let mut both = 0;
     for seed in 0..1_600 {
         let world = MemWorld::new();
-        let make = async move |host: MemHost| sample().create(&host, dir).await.expect("made");
-        let load = async move |host: MemHost| drop(Superblock::load(&host, dir).await.expect("readable"));
+        let make = async move |backend: MemBackend| sample().create(&backend, dir).await.expect("made");
+        let load =
+            async move |backend: MemBackend| drop(Superblock::load(&backend, dir).await.expect("readable"));
         let made = on(stopped(&world, seed % 40), make).is_some();
         let mended = on(stopped(&world, seed / 40), load).is_some();
         both += usize::from(!made && !mended && world.files().len() == 2);
@@ -204,11 +205,11 @@ fn what_was_loaded_once_is_there_after_a_power_loss_whoever_wrote_it_was_killed(
 #[test]
 fn a_failed_write_is_an_error_and_leaves_the_copy_before() {
     let world = stored(3);
-    let main = |host: MemHost| async move {
+    let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
-        let mut block = Superblock::load(&host, dir).await.expect("readable").expect("formatted");
-        host.world().fail_next(DiskOp::Sync, "super");
-        block.store(&host, dir).await
+        let mut block = Superblock::load(&backend, dir).await.expect("readable").expect("formatted");
+        backend.world().fail_next(DiskOp::Sync, "super");
+        block.store(&backend, dir).await
     };
     let error = on(MemMachine::new(world.clone(), 1), main).expect("it ends").expect_err("the flush failed");
     assert!(error.message.contains("super.A"), "{error}");
@@ -239,10 +240,10 @@ fn features(world: &MemWorld) -> Vec<u64> {
 fn a_feature_is_in_both_copies_before_anything_needs_it_and_is_taken_on_once() {
     let world = stored(3);
     assert_eq!(features(&world), [0, 0], "nobody has asked");
-    let main = |host: MemHost| async move {
+    let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
         for _ in 0..3 {
-            Superblock::take_on(&host, dir, Feature::LargeBatches).await.expect("a sound disk");
+            Superblock::take_on(&backend, dir, Feature::LargeBatches).await.expect("a sound disk");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
@@ -258,8 +259,8 @@ fn cores_that_take_on_a_feature_at_once_lose_nothing() {
         let world = stored(seed % 4);
         let (tx, rx) = mpsc::channel();
         let main = move |tx: mpsc::Sender<()>| {
-            move |host: MemHost| async move {
-                let taken = Superblock::take_on(&host, Path::new(DIR), Feature::LargeBatches).await;
+            move |backend: MemBackend| async move {
+                let taken = Superblock::take_on(&backend, Path::new(DIR), Feature::LargeBatches).await;
                 taken.expect("a sound disk");
                 tx.send(()).expect("the test waits");
             }
@@ -278,8 +279,8 @@ fn a_crash_while_a_feature_is_taken_on_leaves_a_directory_that_opens_and_takes_i
     let mut cut = 0;
     for seed in 0..200 {
         let world = stored(seed % 5);
-        let take_on = |host: MemHost| async move {
-            Superblock::take_on(&host, Path::new(DIR), Feature::LargeBatches).await.expect("a sound disk");
+        let take_on = |backend: MemBackend| async move {
+            Superblock::take_on(&backend, Path::new(DIR), Feature::LargeBatches).await.expect("a sound disk");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, take_on).is_some();

@@ -4,7 +4,7 @@
 use crate::request::FetchPart;
 use bytes::Bytes;
 use flumen_engine::{Partition, Shard, TailRead};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::{GroupId, Offset, Result};
 use std::cell::RefCell;
 use std::future::{Future, ready};
@@ -36,18 +36,24 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// Begins to read what `part` asks for, unless that is done, or memory has it, or there is no room.
-    pub(super) fn begin<H: Host>(&self, shard: &Rc<Shard<H>>, partition: &Rc<Partition<H>>, part: FetchPart) {
+    pub(super) fn begin<B: IoBackend>(
+        &self,
+        shard: &Rc<Shard<B>>,
+        partition: &Rc<Partition<B>>,
+        part: FetchPart,
+    ) {
         let FetchPart { offset: from, bytes_max, .. } = part;
         let is_on_disk = matches!(partition.read_tail(from, 1, &mut Vec::new()), Ok(TailRead::OnDisk));
         if is_on_disk && !self.has(&part) && self.make_room(shard, bytes_max) {
             let (reader, partition) = (shard.clone(), partition.clone());
-            let reading = shard.host().spawn(async move { reader.read(&partition, from, bytes_max).await });
+            let reading =
+                shard.backend().spawn(async move { reader.read(&partition, from, bytes_max).await });
             self.put(shard, part, bytes_max, Box::pin(reading));
         }
     }
 
     /// Keeps what was read of a part, and perhaps may not leave yet.
-    pub(super) fn keep<H: Host>(&self, shard: &Rc<Shard<H>>, part: FetchPart, records: &[Bytes]) {
+    pub(super) fn keep<B: IoBackend>(&self, shard: &Rc<Shard<B>>, part: FetchPart, records: &[Bytes]) {
         let bytes = records.iter().map(Bytes::len).sum();
         if !self.has(&part) && self.make_room(shard, bytes) {
             self.put(shard, part, bytes, Box::pin(ready(Ok(records.to_vec()))));
@@ -58,22 +64,22 @@ impl Ahead {
         self.pieces.borrow().iter().any(|piece| (piece.group, piece.from) == (part.group, part.offset))
     }
 
-    fn make_room<H: Host>(&self, shard: &Shard<H>, bytes: usize) -> bool {
+    fn make_room<B: IoBackend>(&self, shard: &Shard<B>, bytes: usize) -> bool {
         let mut pieces = self.pieces.borrow_mut();
         let has_room = |pieces: &[Piece]| {
             pieces.iter().map(|piece| piece.bytes).sum::<usize>() + bytes
                 <= shard.limits().read_ahead_bytes_max
         };
         if !has_room(&pieces) {
-            let now = shard.host().now();
+            let now = shard.backend().now();
             pieces.retain(|piece| now.since(piece.since) < KEPT);
         }
         has_room(&pieces)
     }
 
-    fn put<H: Host>(&self, shard: &Shard<H>, part: FetchPart, bytes: usize, reading: Reading) {
+    fn put<B: IoBackend>(&self, shard: &Shard<B>, part: FetchPart, bytes: usize, reading: Reading) {
         let FetchPart { group, offset: from, bytes_max, .. } = part;
-        let since = shard.host().now();
+        let since = shard.backend().now();
         self.pieces.borrow_mut().push(Piece { group, from, bytes_max, bytes, since, reading });
     }
 

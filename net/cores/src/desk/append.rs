@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use flumen_engine::oneshot::{Giver, oneshot};
 use flumen_engine::producers::BatchSequence;
 use flumen_engine::{Ack, AckSink, Acks, Appended, Shard};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, GroupId, Offset, Result};
 use std::cell::{Cell, RefCell};
@@ -35,7 +35,7 @@ impl Proposal {
         self.batch.len()
     }
 
-    pub(super) fn propose<H: Host>(self, shard: &Shard<H>, gaps: &mut Gaps) {
+    pub(super) fn propose<B: IoBackend>(self, shard: &Shard<B>, gaps: &mut Gaps) {
         let sequence = BatchView::parse(&self.batch).ok().and_then(|batch| BatchSequence::of(&batch));
         // One that takes nothing now refuses for that reason.
         let is_known =
@@ -50,7 +50,7 @@ impl Proposal {
             }
             proposed
         });
-        self.gathered.accepted.set(shard.host().now());
+        self.gathered.accepted.set(shard.backend().now());
         match proposed {
             Err(error) => self.gathered.appended(self.slot, Err(error)),
             Ok(()) if self.acks == Acks::None => self.gathered.appended(self.slot, Ok(PROPOSED)),
@@ -84,11 +84,11 @@ impl AckSink for Gathered {
     }
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// The batches have their places in the line when this returns.
     pub(crate) fn append(self: Rc<Self>, ask: Append) -> impl Future<Output = Result<AppendsDone>> + 'static {
         let Append { batches, acks } = ask;
-        let (count, host) = (batches.len(), self.shard.host().clone());
+        let (count, backend) = (batches.len(), self.shard.backend().clone());
         let (giver, taker) = oneshot();
         let gathered = Rc::new(Gathered {
             accepted: Cell::default(),
@@ -105,7 +105,7 @@ impl<H: Host> Desk<H> {
         async move {
             let closing = || Error::new(Code::Closed, "the node is closing");
             let (results, accepted) = taker.take().await.ok_or_else(closing)?;
-            Ok(AppendsDone { results, accepted, durable: host.now() })
+            Ok(AppendsDone { results, accepted, durable: backend.now() })
         }
     }
 }

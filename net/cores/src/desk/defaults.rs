@@ -2,16 +2,16 @@
 
 use super::Desk;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::rc::Rc;
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) async fn exchange_defaults(
         self: Rc<Self>,
         request: DefaultsRequest,
     ) -> Result<DefaultsResponse> {
-        let (control, time) = (self.shard.control_or_refuse()?, UnixMillis(self.shard.host().wall_ms()));
+        let (control, time) = (self.shard.control_or_refuse()?, UnixMillis(self.shard.backend().wall_ms()));
         let response = control.with_retention_coordinator(|coordinator| {
             let digest = coordinator.digest();
             let response = coordinator.respond(request, time);

@@ -5,7 +5,7 @@ use super::Desk;
 use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watcher};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::Batches;
 use flumen_model::{Offset, Result};
@@ -98,7 +98,7 @@ impl Watcher for Waiting {
     }
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// From this call on it can be hurried.
     pub(crate) fn fetch(
         self: Rc<Self>,
@@ -144,17 +144,17 @@ impl<H: Host> Desk<H> {
             .collect();
         // What came between the first look and the watch would wake nobody.
         *waiting.moved.borrow_mut() = (0..found.parts.len()).collect();
-        let host = self.shard.host();
-        let began = host.now();
+        let backend = self.shard.backend();
+        let began = backend.now();
         loop {
             let parts = Vec::from_iter(waiting.moved.take());
             self.read_parts(found, &parts).await;
             let is_enough = self.is_enough(found);
-            let left = began.plus(found.wait()).since(host.now());
+            let left = began.plus(found.wait()).since(backend.now());
             if is_enough
                 || waiting.hurried.get()
                 || left.is_zero()
-                || timeout(host, left, waiting.wake.notified()).await.is_err()
+                || timeout(backend, left, waiting.wake.notified()).await.is_err()
             {
                 break;
             }
@@ -178,7 +178,7 @@ impl<H: Host> Desk<H> {
                 found.put(part, now);
             }
             if some.len() == TURN_PARTS {
-                self.shard.host().yield_now().await;
+                self.shard.backend().yield_now().await;
             }
         }
     }
@@ -219,7 +219,7 @@ impl<H: Host> Desk<H> {
     /// pieces of the `usual` size. One batch that has no `room` is kept: it may have to be asked for again.
     async fn read(
         &self,
-        partition: &Rc<Partition<H>>,
+        partition: &Rc<Partition<B>>,
         part: FetchPart,
         usual: usize,
         is_first: bool,

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::{Records, groups};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Offset, ProducerId, Result, UnixMillis};
 use std::rc::Rc;
 
 /// Other tasks run after this many questions of one request.
 const YIELD_EVERY: usize = 256;
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// The answers of questions, one by one. That one is refused harms no other.
     async fn each<Q, A>(
         &self,
@@ -28,7 +28,7 @@ impl<H: Host> Desk<H> {
         for question in questions {
             answers.push(answer(question).await);
             if answers.len() % YIELD_EVERY == 0 {
-                self.shard.host().yield_now().await;
+                self.shard.backend().yield_now().await;
             }
         }
         Ok(answers)

@@ -7,7 +7,7 @@ use crate::router::Router;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::Reason;
 use flumen_engine::{Acks, Dead};
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicSettings};
@@ -57,17 +57,17 @@ impl From<Error> for WriteFailure {
     }
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
     pub(crate) async fn run_letters(self: Rc<Self>) {
         // For each partition with a failure: records below the offset are skipped until the time.
         let mut skipped: BTreeMap<GroupId, (Offset, Mono)> = BTreeMap::new();
-        let host = self.shard.host();
+        let backend = self.shard.backend();
         loop {
-            let current = |group| skipped.get(&group).filter(|(_, until)| *until > host.now());
+            let current = |group| skipped.get(&group).filter(|(_, until)| *until > backend.now());
             let from = |group| current(group).map_or(Offset(0), |(from, _)| *from);
             let Some(dead) = self.shard.next_dead(from).await else { return };
-            skipped.retain(|_, (_, until)| *until > host.now());
+            skipped.retain(|_, (_, until)| *until > backend.now());
             if let Err(WriteFailure { error, resume_at }) = self.write_letters(&dead).await {
                 tracing::warn!(queue = %dead.share, partition = dead.partition.number().0, from = dead.range.start.0, %error,
                     "failed to write a dead letter; the job stays in its queue and the write is retried");
@@ -75,13 +75,13 @@ impl<H: Host> Desk<H> {
                     Some(offset) => (offset, RETRY_RECORD_AFTER),
                     None => (Offset(u64::MAX), RETRY_PARTITION_AFTER),
                 };
-                skipped.insert(dead.partition.group(), (from, host.now().plus(wait)));
+                skipped.insert(dead.partition.group(), (from, backend.now().plus(wait)));
             }
-            host.yield_now().await;
+            backend.yield_now().await;
         }
     }
 
-    async fn write_letters(&self, dead: &Dead<H>) -> std::result::Result<(), WriteFailure> {
+    async fn write_letters(&self, dead: &Dead<B>) -> std::result::Result<(), WriteFailure> {
         let router = self.router()?;
         let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
         let Some(batch) = runs.first().and_then(|run| Batches::new(run).next()) else {
@@ -119,9 +119,9 @@ impl<H: Host> Desk<H> {
 
     async fn write_letter(
         &self,
-        router: &Rc<Router<H>>,
+        router: &Rc<Router<B>>,
         topic: &DeadLetterTopic,
-        dead: &Dead<H>,
+        dead: &Dead<B>,
         batch: &BatchView<'_>,
         record: &Record<'_>,
     ) -> Result<()> {
@@ -155,7 +155,7 @@ impl<H: Host> Desk<H> {
 
     /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the node's defaults:
     /// those would delete dead letters that no operator has seen.
-    async fn dead_letter_topic(&self, router: &Rc<Router<H>>, dead: &Dead<H>) -> Result<DeadLetterTopic> {
+    async fn dead_letter_topic(&self, router: &Rc<Router<B>>, dead: &Dead<B>) -> Result<DeadLetterTopic> {
         let name = format!("{DEAD_LETTERS_BEFORE}{}", dead.share);
         let bytes_max = dead.partition.settings().batch_bytes_max(self.shard.limits());
         let bytes_max = bytes_max.max(ORDINARY_BATCH_BYTES_MAX).to_string();
@@ -188,12 +188,12 @@ impl<H: Host> Desk<H> {
     }
 
     async fn wait_for_metadata<T>(&self, topic: &str, find: impl Fn() -> Option<T>) -> Result<T> {
-        let host = self.shard.host();
-        let until = host.now().plus(HEARD_WITHIN);
+        let backend = self.shard.backend();
+        let until = backend.now().plus(HEARD_WITHIN);
         loop {
             match find() {
                 Some(found) => return Ok(found),
-                None if host.now() < until => host.sleep(LOOK_EVERY).await,
+                None if backend.now() < until => backend.sleep(LOOK_EVERY).await,
                 None => {
                     let message = format!("this node has not received the metadata of topic {topic} yet");
                     return Err(Error::new(Code::NotReady, message));
@@ -212,8 +212,8 @@ fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> 
 }
 
 /// The record as it was, behind headers in Kafka's words.
-fn letter<H: Host>(
-    dead: &Dead<H>,
+fn letter<B: IoBackend>(
+    dead: &Dead<B>,
     record: &Record<'_>,
     time: UnixMillis,
     mut builder: BatchBuilder,

@@ -7,7 +7,7 @@ use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
     Reshape,
 };
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// So many times.
 const LOOKS: usize = 500;
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) async fn survey(self: Rc<Self>, asked: Survey) -> Result<Vec<Holding>> {
         self.shard.survey(asked).await
     }
@@ -139,7 +139,7 @@ impl<H: Host> Desk<H> {
                     ..progress.clone()
                 });
             }
-            self.shard.host().sleep(LOOK_EVERY).await;
+            self.shard.backend().sleep(LOOK_EVERY).await;
         }
         Err(Error::new(Code::Timeout, "the controller is still making its plan: ask again"))
     }

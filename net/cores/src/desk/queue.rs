@@ -7,7 +7,7 @@ use crate::share::SharedRecords;
 use flumen_engine::shares::{Holder, Share};
 use flumen_engine::{Appetite, Partition, Taken, Watcher};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
 use flumen_model::{GroupId, Result};
 use std::future::Future;
@@ -27,7 +27,7 @@ pub(super) enum Manner {
     Shared { share: Share, whole_batches: bool },
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     /// From this call on it can be hurried.
     pub(crate) fn take(self: Rc<Self>, ask: Take) -> impl Future<Output = Result<TakenRecords>> + 'static {
         let asked = ask.groups.len();
@@ -63,8 +63,8 @@ impl<H: Host> Desk<H> {
     }
 
     async fn take_within(&self, manner: &Manner, ask: &Take, waiting: &Waiting) -> Result<SharedRecords> {
-        let host = self.shard.host();
-        let until = host.now().plus(ask.wait);
+        let backend = self.shard.backend();
+        let until = backend.now().plus(ask.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
         while !waiting.is_hurried() {
             let (found, look_again) = self.look(manner, ask).await;
@@ -79,14 +79,14 @@ impl<H: Host> Desk<H> {
                 Manner::Native => found.refused.len() == ask.groups.len(),
                 Manner::Shared { .. } => !found.refused.is_empty(),
             };
-            let now = host.now();
+            let now = backend.now();
             let left = until.since(now);
             if !found.taken.is_empty() || is_refused || left.is_zero() {
                 return Ok(found);
             }
             // What a worker keeps for too long, and what waits for its next delivery, comes back without any news.
             let pause = look_again.map_or(left, |again| again.since(now).max(PAUSE_LEAST).min(left));
-            let _ = timeout(host, pause, waiting.woken()).await;
+            let _ = timeout(backend, pause, waiting.woken()).await;
         }
         Ok(SharedRecords::default())
     }
@@ -103,7 +103,7 @@ impl<H: Host> Desk<H> {
         };
         for (looked_at, &group) in ask.groups.iter().enumerate() {
             if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
-                self.shard.host().yield_now().await;
+                self.shard.backend().yield_now().await;
             }
             match self.take_from(group, manner, ask.holder, appetite).await {
                 Ok(Taken::Nothing(again)) => look_again = [look_again, again].into_iter().flatten().min(),
@@ -161,7 +161,7 @@ impl<H: Host> Desk<H> {
         Ok(standings)
     }
 
-    async fn count(&self, partition: &Rc<Partition<H>>) -> Result<QueueStanding> {
+    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStanding> {
         let end = partition.readable_end()?;
         let owner = self.shard.owner_of(partition)?;
         let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();

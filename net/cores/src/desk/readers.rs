@@ -2,7 +2,7 @@
 //! their nodes say so again. Nothing is decided by it: it is for people, who are warned.
 
 use super::Desk;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_model::Result;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,10 +29,10 @@ pub(super) struct Readers {
     swept: Option<Mono>,
 }
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) async fn note_reader(self: Rc<Self>, note: NoteReader) -> Result<u64> {
         let (now, mut readers, name) =
-            (self.shard.host().now(), self.readers.borrow_mut(), note.subscription);
+            (self.shard.backend().now(), self.readers.borrow_mut(), note.subscription);
         if readers.swept.is_none_or(|swept| now.since(swept) >= READER_TOLD_EVERY) {
             readers.until.retain(|_, until| *until > now);
             readers.swept = Some(now);

@@ -11,7 +11,7 @@ use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
 use flumen_engine::metadata::Command;
 use flumen_engine::shares::Share;
 use flumen_engine::{Feature, Partition};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Result;
 use std::future::Future;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// So many partitions have a command under way for one request: they share the journal's writes.
 const AT_ONCE: usize = 256;
 
-impl<H: Host> Desk<H> {
+impl<B: IoBackend> Desk<B> {
     pub(crate) fn take_shared(
         self: Rc<Self>,
         ask: TakeShared,
@@ -29,7 +29,7 @@ impl<H: Host> Desk<H> {
     }
 
     /// A group that begins at the end does so in all partitions at once: what comes to one while another is read is not passed by.
-    pub(super) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<H>>>) {
+    pub(super) async fn open_all(&self, share: &Share, partitions: impl Iterator<Item = &Rc<Partition<B>>>) {
         let new = partitions.filter(|partition| !self.shard.has_share(partition, &share.name));
         let opening = new.cloned().map(|partition| {
             let (shard, share) = (self.shard.clone(), share.clone());
@@ -45,7 +45,8 @@ impl<H: Host> Desk<H> {
     ) -> Vec<Result<()>> {
         let mut done = Vec::new();
         loop {
-            let some: Vec<_> = work.by_ref().take(AT_ONCE).map(|one| self.shard.host().spawn(one)).collect();
+            let some: Vec<_> =
+                work.by_ref().take(AT_ONCE).map(|one| self.shard.backend().spawn(one)).collect();
             if some.is_empty() {
                 return done;
             }

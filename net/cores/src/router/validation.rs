@@ -8,7 +8,7 @@
 use super::{Router, closing};
 use flumen_engine::Shard;
 use flumen_engine::oneshot::{Giver, oneshot};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
 use flumen_model::{Code, Error, GroupId, Result};
 use std::cell::{Cell, RefCell};
@@ -73,13 +73,13 @@ pub fn needs_validation(batch: &[u8]) -> bool {
         .is_ok_and(|batch| batch.is_transactional() || batch.compression() != Compression::None)
 }
 
-impl<H: Host> Router<H> {
+impl<B: IoBackend> Router<B> {
     /// Refuses a transactional batch, and a compressed batch that consumers could not read unless its topic has turned that
     /// check off. `shard` is any shard of this core. All other checks are left to the partition's leader.
     ///
     /// # Errors
     /// [`Code::InvalidBatch`], or the error that the leader would have found first, such as a wrong checksum.
-    pub async fn validate_batch(&self, shard: &Shard<H>, group: GroupId, bytes: &[u8]) -> Result<()> {
+    pub async fn validate_batch(&self, shard: &Shard<B>, group: GroupId, bytes: &[u8]) -> Result<()> {
         let Ok(batch) = BatchView::parse(bytes) else { return Ok(()) };
         if batch.is_transactional() {
             let message = "transactions are not supported; use a producer without transactional.id";
@@ -132,11 +132,11 @@ impl<H: Host> Router<H> {
 
     /// Does steps for one time slice at most. Returns whether the batch has proved valid.
     fn run_slice(&self, validator: &mut CompressedValidator<'_>) -> Result<bool> {
-        let (mut used, mut last) = (Duration::ZERO, self.host.now());
+        let (mut used, mut last) = (Duration::ZERO, self.backend.now());
         let mut result = Ok(false);
         while used < TIME_SLICE && result == Ok(false) {
             result = validator.step();
-            let now = self.host.now();
+            let now = self.backend.now();
             used += now.since(last).max(STEP_TIME_MIN);
             last = now;
         }
@@ -147,7 +147,7 @@ impl<H: Host> Router<H> {
     async fn yield_if_due(&self) -> Result<()> {
         if self.validation.slice_used.get() >= TIME_SLICE {
             self.validation.slice_used.take();
-            self.host.yield_now().await;
+            self.backend.yield_now().await;
         }
         if self.is_closed() { Err(closing()) } else { Ok(()) }
     }

@@ -5,7 +5,7 @@ use crate::{PROMPT, SECOND};
 use bytes::Bytes;
 use flumen_cores::{AnyAnswer, AnyRequest, CreateTopic, LeaderEpochs, Message, NewProducer};
 use flumen_engine::Leadership;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;
 use flumen_model::{Code, Error, GroupId, NodeId, ProducerId, Result, ShardId};
@@ -69,7 +69,7 @@ fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_on
         node.router.lose_node(THERE, true);
         assert_eq!(created.await.unwrap_err().code, Code::Timeout);
         let answer = async {
-            node.host.sleep(SECOND).await;
+            node.backend.sleep(SECOND).await;
             let answer = there.answer(AnyAnswer::NewProducer(ProducerId(7)));
             node.router.hear_answer(THERE, answer).unwrap();
         };
@@ -88,7 +88,7 @@ fn what_never_left_is_done_by_the_next_leader() {
         there.is_gone.set(true);
         lead(&node, Some(THERE));
         let elect = async {
-            node.host.sleep(SECOND).await;
+            node.backend.sleep(SECOND).await;
             lead(&node, Some(HERE));
         };
         let (created, ()) = join2(node.router.ask_controller(topic()), elect).await;
@@ -102,10 +102,10 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
         node.lead().await;
         Elsewhere::connect(&node);
         lead(&node, None);
-        let began = node.host.now();
+        let began = node.backend.now();
         let refused = node.router.ask_controller(topic()).await.unwrap_err();
         assert_eq!(refused.code, Code::NotReady);
-        assert!((2 * SECOND..10 * SECOND).contains(&node.host.now().since(began)));
+        assert!((2 * SECOND..10 * SECOND).contains(&node.backend.now().since(began)));
     });
 }
 

@@ -9,7 +9,7 @@ use flumen_cores::{
     Append, CONTROLLER, CreateTopic, FetchBounds, FetchPart, FetchedPart, LeaderEpochs, OffsetsByTime,
 };
 use flumen_engine::Acks;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::{Chance, CoreFaults, Faults, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
@@ -113,19 +113,19 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
 #[test]
 fn a_core_that_stands_still_holds_up_nobody_else() {
     run((1, 3, 10 * SECOND), &MemWorld::new(), |node| async move {
-        let began = node.host.now();
+        let began = node.backend.now();
         let late: Vec<_> = (0..ASKED).map(|n| epoch(&node, ShardId(2), GroupId(1_000 + n))).collect();
         while epoch(&node, ShardId(1), GroupId(1)).await.unwrap_err().code == Code::NotReady {
-            node.host.sleep(SECOND / 10).await;
+            node.backend.sleep(SECOND / 10).await;
         }
         for shard in [0, 1] {
             assert_eq!(epoch(&node, ShardId(shard), GroupId(1)).await.unwrap_err().code, Code::UnknownTopic);
         }
-        assert!(node.host.now().since(began) < 5 * SECOND);
+        assert!(node.backend.now().since(began) < 5 * SECOND);
         for late in late {
             assert_eq!(late.await.unwrap_err().code, Code::NotReady, "it was asked before it had its shard");
         }
-        assert!(node.host.now().since(began) >= 9 * SECOND);
+        assert!(node.backend.now().since(began) >= 9 * SECOND);
     });
 }
 
@@ -143,9 +143,9 @@ fn whoever_waits_for_a_core_that_ends_is_told_so() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
-            let began = node.host.now();
+            let began = node.backend.now();
             let stop = async {
-                node.host.sleep(SECOND).await;
+                node.backend.sleep(SECOND).await;
                 node.lines.say(1, Word::Stop);
             };
             // It may still say that there is nothing; the others, which belong to the same answer, do.
@@ -159,7 +159,7 @@ fn whoever_waits_for_a_core_that_ends_is_told_so() {
             }
             while append(&node, homes[1]).await.is_ok() {}
             assert_eq!(append(&node, homes[1]).await.unwrap_err().code, Code::Closed);
-            assert!(node.host.now().since(began) < 5 * SECOND);
+            assert!(node.backend.now().since(began) < 5 * SECOND);
             assert_eq!(append(&node, homes[2]).await.unwrap(), Offset(0), "the others go on");
         });
     }
@@ -170,7 +170,7 @@ fn nobody_waits_for_a_core_that_is_gone_without_a_word() {
     run((1, 3, PROMPT), &MemWorld::new(), |node| async move {
         let homes = create(&node, 3).await;
         let vanish = async {
-            node.host.sleep(SECOND).await;
+            node.backend.sleep(SECOND).await;
             node.lines.say(2, Word::Vanish);
         };
         let (fetched, ()) = join2(fetch(&node, 1, 60 * SECOND, &homes[2..]), vanish).await;
@@ -184,16 +184,16 @@ fn shards_that_have_enough_together_wait_no_longer() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
-            let (began, bytes) = (node.host.now(), batch().len());
+            let (began, bytes) = (node.backend.now(), batch().len());
             let write = async {
                 for home in &homes {
-                    node.host.sleep(SECOND).await;
+                    node.backend.sleep(SECOND).await;
                     append(&node, *home).await.unwrap();
                 }
             };
             let waits = async {
                 let fetched = fetch(&node, 2 * bytes, 60 * SECOND, &homes).await;
-                (fetched, node.host.now().since(began))
+                (fetched, node.backend.now().since(began))
             };
             let ((fetched, took), ()) = join2(waits, write).await;
             let found = fetched.into_iter().map(|part| part.unwrap().records.len());

@@ -4,8 +4,8 @@ use flumen_cores::{Ends, LeaderEpochs, Lines, Router, weave};
 use flumen_engine::control::{Follow, Report};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld, Outcome};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld, Outcome};
+use flumen_io::{IoBackend, Machine};
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
@@ -34,22 +34,22 @@ pub enum Word {
 }
 
 type Inboxes = Vec<LocalQueue<Follow>>;
-type Main = Box<dyn FnOnce(MemHost) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// One core.
 pub struct Node {
-    pub host: MemHost,
-    pub router: Rc<Router<MemHost>>,
+    pub backend: MemBackend,
+    pub router: Rc<Router<MemBackend>>,
     pub lines: Rc<Lines<Word>>,
-    shard: Rc<Shard<MemHost>>,
+    shard: Rc<Shard<MemBackend>>,
     inbox: LocalQueue<Follow>,
     cores: usize,
 }
 
 impl Node {
-    async fn open(host: MemHost, ends: Ends<MemHost, Word>, cores: usize) -> Node {
-        let (router, lines) = ends.connect(&host);
-        let (limits, core) = (Limits::simulation(), host.core().0);
+    async fn open(backend: MemBackend, ends: Ends<MemBackend, Word>, cores: usize) -> Node {
+        let (router, lines) = ends.connect(&backend);
+        let (limits, core) = (Limits::simulation(), backend.core().0);
         let log = ShardLogSpec {
             dir: PathBuf::from(format!("/data/shard-{core:02}")),
             directory_id: NODE,
@@ -59,8 +59,8 @@ impl Node {
             reserve_bytes: BLOCK_BYTES as u64,
             limits,
         };
-        host.create_dir_all(&log.dir).await.unwrap();
-        journal::format(&host, &log.journal_spec(), |_, _| {}).await.unwrap();
+        backend.create_dir_all(&log.dir).await.unwrap();
+        journal::format(&backend, &log.journal_spec(), |_, _| {}).await.unwrap();
         let config = ShardConfig {
             node: NodeId::FIRST,
             members: vec![NodeId::FIRST],
@@ -68,13 +68,13 @@ impl Node {
             topic_defaults: TopicSettings::default(),
             seed: 1,
         };
-        let (shard, _) = Shard::open(host.clone(), config).await.unwrap();
+        let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         shard.start(|error| panic!("the log failed: {error}"));
         let (inbox, say) = (LocalQueue::unbounded(), lines.clone());
         let report = move |report| say.say(0, Word::Report(report));
-        drop(host.spawn(shard.clone().run_follower(inbox.clone(), report)));
+        drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
         router.open(shard.clone());
-        Node { host, router, lines, shard, inbox, cores }
+        Node { backend, router, lines, shard, inbox, cores }
     }
 
     /// Lets all shards follow the metadata: from now on there can be topics.
@@ -82,7 +82,7 @@ impl Node {
         let inboxes: Inboxes = (0..self.cores).map(|_| LocalQueue::unbounded()).collect();
         for (core, inbox) in inboxes.iter().cloned().enumerate() {
             let lines = self.lines.clone();
-            drop(self.host.spawn(async move {
+            drop(self.backend.spawn(async move {
                 while let Some(follow) = inbox.pop().await {
                     lines.say(core, Word::Follow(follow));
                 }
@@ -128,11 +128,11 @@ pub fn run<F: Future<Output = ()> + 'static>(
     let mut machine = MemMachine::new(world.clone(), seed).stop_after(LIFE);
     let mut all = weave(&mut machine, cores).into_iter();
     let ends = all.next().unwrap();
-    let mut mains: Vec<Main> = vec![Box::new(move |host| {
+    let mut mains: Vec<Main> = vec![Box::new(move |backend| {
         Box::pin(async move {
-            let node = Rc::new(Node::open(host.clone(), ends, cores).await);
+            let node = Rc::new(Node::open(backend.clone(), ends, cores).await);
             let server = node.clone();
-            let served = host.spawn(async move { server.serve().await });
+            let served = backend.spawn(async move { server.serve().await });
             script(node.clone()).await;
             (0..cores).rev().for_each(|core| node.lines.say(core, Word::Stop));
             served.await;
@@ -141,12 +141,12 @@ pub fn run<F: Future<Output = ()> + 'static>(
         })
     })];
     mains.extend((1..cores).zip(all).map(|(core, ends)| -> Main {
-        Box::new(move |host| {
+        Box::new(move |backend| {
             Box::pin(async move {
                 if core + 1 == cores {
-                    host.sleep(late).await;
+                    backend.sleep(late).await;
                 }
-                let node = Node::open(host, ends, cores).await;
+                let node = Node::open(backend, ends, cores).await;
                 node.serve().await;
                 node.lines.close().await;
             })

@@ -1,7 +1,7 @@
 //! Values as people write them: `64MiB`, `7d`, `50us`, `true`, `0-3,6`. Each kind of value parses from text and
 //! becomes TOML again; the two fit each other.
 
-use crate::config::{Cores, DurableChoice, HostKind, LogFormat};
+use crate::config::{BackendChoice, Cores, DurableChoice, LogFormat};
 use flumen_model::units::{DURATIONS_MS, SIZES, bytes, millis};
 use flumen_node::Advertised;
 use std::net::SocketAddr;
@@ -395,13 +395,13 @@ impl Words for LogFormat {
     const ALL: &'static [(&'static str, Self)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];
 }
 
-impl Words for HostKind {
+impl Words for BackendChoice {
     const NAME: &'static str = "auto, ring, glommio or plain";
     const ALL: &'static [(&'static str, Self)] = &[
-        ("auto", HostKind::Auto),
-        ("ring", HostKind::Ring),
-        ("glommio", HostKind::Glommio),
-        ("plain", HostKind::Plain),
+        ("auto", BackendChoice::Auto),
+        ("ring", BackendChoice::Ring),
+        ("glommio", BackendChoice::Glommio),
+        ("plain", BackendChoice::Plain),
     ];
 }
 

@@ -127,6 +127,6 @@ fn directory(data: &Path) -> Directory {
 /// What keeps it from being read is for the node to say.
 fn superblock(data: &Path) -> Option<Superblock> {
     let place = data.to_path_buf();
-    let read = |host| async move { Superblock::read(&host, &place).await };
+    let read = |backend| async move { Superblock::read(&backend, &place).await };
     flumen_node::on_one_core(machine::of_tool(true).ok()?, read).ok()?.map(|(superblock, _)| superblock)
 }

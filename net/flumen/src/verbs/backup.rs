@@ -144,8 +144,8 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Ex
         topic_defaults: Default::default(),
         version: env!("CARGO_PKG_VERSION"),
     };
-    let (made, copied) = on_one_core(machine::of_tool(false)?, |host| async move {
-        let made = back_up(&host, &config, &mut remote).await;
+    let (made, copied) = on_one_core(machine::of_tool(false)?, |backend| async move {
+        let made = back_up(&backend, &config, &mut remote).await;
         remote.bar.finish_and_clear();
         made.map(|made| (made, remote.copied))
     })?;

@@ -30,15 +30,15 @@ fn world(common: &Common) -> World {
     let program = std::env::current_exe().ok();
     let journal_mib = common.journal_mib;
     let members = program.clone().map(|program| {
-        let host = common.host.first().cloned();
-        Arc::new(Processes { program, journal_mib, host }) as Arc<dyn Members>
+        let backend = common.host.first().cloned();
+        Arc::new(Processes { program, journal_mib, backend }) as Arc<dyn Members>
     });
     let nodes = program.map(|program| {
         let nodes =
             ChildNodes::new(move |start, address| start_command(&program, journal_mib, start, address));
         Arc::new(nodes) as Arc<dyn flumen_bench::subject::Nodes>
     });
-    World { hosts: machine::floors(), nodes, members }
+    World { backends: machine::floors(), nodes, members }
 }
 
 /// One shard on the CPU that the harness chose; what the start does not say is as a node has it by default.
@@ -46,7 +46,7 @@ fn start_command(program: &Path, journal_mib: u32, start: &Start, address: Socke
     let mut command = Command::new(program);
     command.args(["start", "--shards", "1", "--log-level", "warn", "--kafka", "off"]);
     command.arg("--set").arg(format!("journal_bytes={journal_mib}MiB"));
-    command.arg("--host").arg(start.host);
+    command.arg("--host").arg(start.backend);
     if !start.spins {
         command.args(["--set", "spin_us=0"]);
     }

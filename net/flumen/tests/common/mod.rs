@@ -17,7 +17,7 @@ use std::time::Duration;
 pub const FLUMEN: &str = env!("CARGO_BIN_EXE_flumen");
 
 /// The hosts that the binary can run on. What breaks processes is tried on each of them.
-pub const HOSTS: [&str; 2] = ["ring", "glommio"];
+pub const BACKENDS: [&str; 2] = ["ring", "glommio"];
 
 /// Little of everything, so that a test's disk and memory hold many nodes, and a free port.
 const SMALL: [&str; 7] = [

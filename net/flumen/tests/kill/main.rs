@@ -12,7 +12,7 @@ mod verify;
 mod writer;
 
 use common::chance::Chance;
-use common::{HOSTS, Node, assert_checks, start_command_with};
+use common::{BACKENDS, Node, assert_checks, start_command_with};
 use flumen_client::Settings;
 use ledger::{Ledger, PARTITIONS, WRITERS};
 use operator::Operator;
@@ -76,7 +76,7 @@ impl Drop for Data {
 
 /// One node, killed and started for ever.
 struct Victim<'a> {
-    host: &'a str,
+    backend: &'a str,
     data: &'a Path,
     addr: SocketAddr,
     kills: u64,
@@ -84,9 +84,9 @@ struct Victim<'a> {
 
 impl Victim<'_> {
     fn command(&self) -> Command {
-        let host = format!("host={}", self.host);
+        let backend = format!("host={}", self.backend);
         // The largest of the writers' batches are written once.
-        let settings = [&host, "segment_bytes=256KiB", "limits.write_once_bytes_min=32KiB"];
+        let settings = [&backend, "segment_bytes=256KiB", "limits.write_once_bytes_min=32KiB"];
         start_command_with(self.data, &self.addr.to_string(), 2, &settings)
     }
 
@@ -183,11 +183,11 @@ fn wait_until_deleted_topics_are_gone(data: &Path, live: usize) {
     panic!("deleted topics keep their files for ever");
 }
 
-fn campaign(host: &str, count: u64, mut chance: Chance) {
+fn campaign(backend: &str, count: u64, mut chance: Chance) {
     let directory = Data(Some(tempfile::tempdir().unwrap()));
     let data = directory.path();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let mut victim = Victim { host, data: &data, addr: any, kills: 0 };
+    let mut victim = Victim { backend, data: &data, addr: any, kills: 0 };
     // Killed while it is formatted, too.
     (0..chance.below(3)).for_each(|_| victim.start_and_kill(&mut chance));
     let node = victim.start();
@@ -233,7 +233,7 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
     eprintln!(
         "{}: {rounds} rounds, {} kills, {records} records of {} MiB, {commits} commits, {done:?}, journal files \
          begun: {uses:?}",
-        victim.host,
+        victim.backend,
         victim.kills,
         bytes >> 20,
     );
@@ -245,7 +245,7 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
 fn everything_acked_survives_kill_9_under_load_in_order_and_once() {
     let mut chance = Chance::of_run("kill -9", "FLUMEN_KILL_SEED");
     let rounds = std::env::var("FLUMEN_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
-    for host in HOSTS {
-        campaign(host, rounds, chance.fork());
+    for backend in BACKENDS {
+        campaign(backend, rounds, chance.fork());
     }
 }

@@ -1,7 +1,7 @@
 //! Helpers that bound the memory and core time of a response. A request may name millions of things, or one large thing repeatedly.
 
 use crate::connection::Connection;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::EncodedList;
 use flumen_kafka::client::Encodable;
 use flumen_model::node::limits::KAFKA_REPEATED_BYTES_MAX;
@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 /// A handler lets other tasks run after this many elements.
 pub(super) const SLICE: usize = 128;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Lets other tasks run once in [`SLICE`] elements.
     pub(super) async fn pace(&self, elements: usize) {
         if elements % SLICE == SLICE - 1 {
-            self.server.host().yield_now().await;
+            self.server.backend().yield_now().await;
         }
     }
 

@@ -6,7 +6,7 @@ use crate::handlers::{outcome, partition, text};
 use crate::setup::Broker;
 use bytes::Bytes;
 use flumen_cores::NewProducer;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use flumen_kafka::messages::describe_cluster_response::DescribeClusterBroker;
 use flumen_kafka::messages::find_coordinator_response::Coordinator;
@@ -40,7 +40,7 @@ const SOFTWARE_CHARS_MAX: usize = 100;
 const NO_COORDINATOR: &str = "nobody coordinates consumer groups at the moment: ask again";
 const NO_TRANSACTIONS: &str = "transactions are not spoken here: use a producer without transactional.id";
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) fn versions(&self, request: ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
         let (name, release) = (&request.client_software_name, &request.client_software_version);
         if version >= 3 {

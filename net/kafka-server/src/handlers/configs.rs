@@ -11,7 +11,7 @@ use crate::handlers::{outcome, text};
 use bytes::Bytes;
 use flumen_cores::AlterTopic;
 use flumen_engine::metadata::Topic;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
 use flumen_kafka::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -118,7 +118,7 @@ impl Shown {
     }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn describe_configs(
         &self,
         request: DescribeConfigsRequest,

@@ -7,7 +7,7 @@ use crate::handlers::groups::{GROUP_OPERATIONS, owned, owned_option, shared};
 use crate::handlers::{name_of, text};
 use bytes::Bytes;
 use flumen_engine::groups::{self, Assigned, ConsumerDescription, ConsumerGroupDescription};
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::messages::consumer_group_describe_response::{
     Assignment as DescribedAssignment, DescribedGroup, Member, TopicPartitions as DescribedPartitions,
 };
@@ -24,7 +24,7 @@ use std::rc::Rc;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Answered when what the member asks for is durable.
     pub(super) async fn consumer_heartbeat(
         self: &Rc<Self>,

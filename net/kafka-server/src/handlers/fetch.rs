@@ -8,7 +8,7 @@ use crate::handlers::{known_epoch, partition, signed};
 use crate::session::{PartAnswer, Session};
 use bytes::Bytes;
 use flumen_cores::{FetchBounds, FetchPart, FetchedPart, REFUSED_WAIT};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::fetch::{FetchReply, FetchRequest, FetchTopic, Fetched, InSession};
 use flumen_kafka::{Api, CurrentLeader, Header, TopicRef, codes};
 use flumen_model::{Code, Offset, Result, ShardId};
@@ -34,7 +34,7 @@ struct Wanted {
     line: Vec<u64>,
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Answers a fetch when it has enough bytes, or its time is over.
     ///
     /// # Errors
@@ -124,7 +124,7 @@ impl<H: Host> Connection<H> {
         let was_refused = self.was_refused.get();
         let wait = Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64);
         if errands.is_empty() && was_refused {
-            return self.server.host().sleep(wait.min(REFUSED_WAIT)).await;
+            return self.server.backend().sleep(wait.min(REFUSED_WAIT)).await;
         }
         // Partitions that there are not hold up nobody, as in Kafka; a wrong offset and a wrong node are for the client to mend at
         // once.

@@ -10,7 +10,7 @@ use flumen_engine::groups::{
     self, ConsumerStatus, GroupListing, GroupStatus, Join, JoinGroup, Joined, Leave, LeaveGroup, Protocol,
     Question, SyncGroup,
 };
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use flumen_kafka::messages::join_group_response::JoinGroupResponseMember;
@@ -44,7 +44,7 @@ pub(super) fn shared(text: &Option<Box<str>>) -> Option<StrBytes> {
     text.as_ref().map(|text| self::text(&**text))
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Answered when the generation's members are all there.
     pub(super) async fn join_group(
         self: &Rc<Self>,
@@ -260,7 +260,7 @@ impl<H: Host> Connection<H> {
                     repeats.record(id, bytes);
                 }
             }
-            self.server.host().yield_now().await;
+            self.server.backend().yield_now().await;
         }
         list
     }

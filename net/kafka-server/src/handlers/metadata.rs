@@ -7,7 +7,7 @@ use crate::handlers::{name_of, text};
 use crate::{Coded, code_on};
 use flumen_cores::CreateTopic;
 use flumen_engine::metadata::Topic;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use flumen_kafka::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -41,7 +41,7 @@ const PAGE_PARTITIONS_MAX: i32 = 2000;
 /// A topic that a request names, or the entry that refuses it.
 type Lookup = Result<Arc<Topic>, MetadataResponseTopic>;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn metadata(
         self: &Rc<Self>,
         request: MetadataRequest,
@@ -69,7 +69,7 @@ impl<H: Host> Connection<H> {
             );
             if partitions >= PARTITIONS_AT_ONCE {
                 partitions = 0;
-                self.server.host().yield_now().await;
+                self.server.backend().yield_now().await;
             }
         }
         let brokers = known.all().iter().map(|broker| {
@@ -101,7 +101,7 @@ impl<H: Host> Connection<H> {
         let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for (count, asked) in (1..).zip(wanted) {
             if count % PARTITIONS_AT_ONCE == 0 {
-                self.server.host().yield_now().await;
+                self.server.backend().yield_now().await;
             }
             if !named.insert((name_asked(&asked).cloned(), asked.topic_id)) {
                 continue;

@@ -8,7 +8,7 @@ use flumen_cores::{ChangeMetadata, Elect, Reassign};
 use flumen_engine::metadata::{
     MetadataView, Node, NodeState, Partition, Place, ReplicationFactor, Reshape, Topic,
 };
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -97,7 +97,7 @@ fn factor_changes(view: &MetadataView, counts: &BTreeMap<GroupId, usize>) -> Vec
     changes.collect()
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn alter_reassignments(
         &self,
         request: AlterPartitionReassignmentsRequest,

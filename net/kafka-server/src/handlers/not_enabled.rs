@@ -1,7 +1,7 @@
 //! The ACL and quota APIs. Neither feature exists here; tools that probe for them get an error and keep their connection.
 
 use crate::connection::Connection;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_client_quotas_response::{EntityData, EntryData};
 use flumen_kafka::messages::create_acls_response::AclCreationResult;
 use flumen_kafka::messages::delete_acls_response::DeleteAclsFilterResult;
@@ -20,7 +20,7 @@ fn no_quotas() -> Option<StrBytes> {
     Some(StrBytes::from_static_str("quotas are not enabled"))
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) fn describe_acls(&self, _: DescribeAclsRequest, _version: i16) -> DescribeAclsResponse {
         DescribeAclsResponse::default()
             .with_error_code(codes::SECURITY_DISABLED)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flumen_engine::groups::FetchOffsets;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::positions::Position;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -50,7 +50,7 @@ macro_rules! partition_entry {
     };
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn fetch_offsets(
         &self,
         request: OffsetFetchRequest,
@@ -61,7 +61,7 @@ impl<H: Host> Connection<H> {
         }
         let (view, mut repeats, mut groups) = (self.view(), Repeats::new(), EncodedList::new(header));
         for group in request.groups {
-            self.server.host().yield_now().await;
+            self.server.backend().yield_now().await;
             let (id, is_of_all) = (group.group_id, group.topics.is_none());
             if is_of_all && !repeats.allows(&(id.clone(), None)) {
                 continue;

@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use crate::handlers::{known_epoch, signed};
 use crate::{Coded, code_on};
 use flumen_cores::{EpochEnds, EpochsAt, OffsetsByTime};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use flumen_kafka::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use flumen_kafka::messages::{
@@ -42,7 +42,7 @@ impl Lookups {
     }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn list_offsets(
         self: &Rc<Self>,
         request: ListOffsetsRequest,

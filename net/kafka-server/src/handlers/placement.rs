@@ -5,7 +5,7 @@ use super::moves::{PREFERRED, listed_count};
 use crate::connection::Connection;
 use crate::setup::Setup;
 use flumen_engine::metadata::{MetadataView, Node, Partition, Topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::codes;
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
@@ -98,7 +98,7 @@ fn misplaced(setup: &Setup) -> Refusal {
     if setup.listener.is_none() { ELSEWHERE } else { MISPLACED }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Moves partitions that were just created to their assigned brokers, the first of which leads.
     pub(super) async fn follow_assignments<'a>(
         &self,
@@ -137,14 +137,14 @@ impl<H: Host> Connection<H> {
 
     /// Waits until the partitions have moved and their first replicas lead, unless a replica is offline.
     async fn await_arrival(&self, groups: &[GroupId]) {
-        let host = self.server.host();
-        let deadline = host.now().plus(ARRIVAL_TIMEOUT);
+        let backend = self.server.backend();
+        let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
         let is_pending = |view: &MetadataView, partition: &Partition| {
             let leader = self.router().place_of(view, partition.group).map(|(node, _)| node);
             let has_arrived = partition.moving.is_none() && leader == Some(partition.replicas[0].node);
             !has_arrived && !view.is_any_away(&partition.places())
         };
-        while host.now() < deadline {
+        while backend.now() < deadline {
             let view = self.view();
             let partitions = groups.iter().filter_map(|group| Some(view.partition(*group)?.1));
             let pending: Vec<_> = partitions.filter(|partition| is_pending(&view, partition)).collect();
@@ -152,7 +152,7 @@ impl<H: Host> Connection<H> {
                 return;
             }
             self.elect(pending.into_iter().filter(|partition| partition.moving.is_none()), PREFERRED).await;
-            host.sleep(POLL_EVERY).await;
+            backend.sleep(POLL_EVERY).await;
         }
     }
 }

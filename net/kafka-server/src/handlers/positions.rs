@@ -12,7 +12,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_engine::positions::{Entry, check_metadata};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_groups_response::DeletableGroupResult;
 use flumen_kafka::messages::offset_commit_request::OffsetCommitRequestPartition;
 use flumen_kafka::messages::offset_commit_response::{
@@ -33,7 +33,7 @@ use std::rc::Rc;
 
 type Partition = (TopicId, PartitionNumber);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn commit_offsets(
         self: &Rc<Self>,
         request: OffsetCommitRequest,

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use flumen_cores::Append;
 use flumen_engine::figures::Stage;
 use flumen_engine::{Acks, Appended};
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::produce::{ProducePartition, ProduceRequest, Produced, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
@@ -35,7 +35,7 @@ struct Load {
     places: Vec<(usize, usize, GroupId)>,
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Hands in the batches of a request. When this returns their order is fixed. `received` counts a large request's memory
     /// until then.
     ///
@@ -47,7 +47,7 @@ impl<H: Host> Connection<H> {
         body: BytesMut,
         received: Option<Share>,
     ) -> Result<()> {
-        let (since, bytes) = (self.server.host().now(), body.len());
+        let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
         let (mut answer, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
@@ -68,7 +68,7 @@ impl<H: Host> Connection<H> {
             .collect();
         let slot = (acks != Acks::None).then(|| self.promise());
         let this = self.clone();
-        drop(self.server.host().spawn(async move {
+        drop(self.server.backend().spawn(async move {
             let (mut accepted, mut durable) = (since, since);
             let brokers = OnceCell::new();
             for (places, appended) in pending {
@@ -102,7 +102,7 @@ impl<H: Host> Connection<H> {
                         this.answer(slot, answer);
                     } else {
                         let figures = this.figures();
-                        figures.appended(this.server.host().now().since(since));
+                        figures.appended(this.server.backend().now().since(since));
                         figures.staged(Stage::Accept, accepted.since(since));
                         figures.staged(Stage::Commit, durable.since(accepted));
                         this.answer_append(slot, answer, durable);

@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use crate::handlers::{signed, text};
 use flumen_cores::CONTROLLER;
 use flumen_engine::metadata::Node;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::codes;
 use flumen_kafka::messages::describe_quorum_response::{
@@ -20,7 +20,7 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// A node that takes longer is shown with an unknown log end.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn describe_quorum(
         &self,
         request: DescribeQuorumRequest,
@@ -37,7 +37,7 @@ impl<H: Host> Connection<H> {
         }
         let view = self.view();
         let reports = self.metadata_replicas(view.nodes()).await;
-        let partition = quorum(&reports, self.server.host().wall_ms(), version);
+        let partition = quorum(&reports, self.server.backend().wall_ms(), version);
         let topic = TopicData::default().with_topic_name(TopicName(text(METADATA_TOPIC)));
         let voters = view.nodes().iter().filter(|node| node.votes && version >= 2);
         DescribeQuorumResponse::default()
@@ -48,12 +48,13 @@ impl<H: Host> Connection<H> {
 
     /// Each node with the report of its metadata replica, if it responds in time.
     async fn metadata_replicas<'a>(&self, nodes: &'a [Node]) -> Vec<(&'a Node, Option<Holding>)> {
-        let host = self.server.host();
-        let deadline = host.now().plus(REPORT_TIMEOUT);
-        let request = |node: &Node| host.spawn(self.router().ask_at(node.id, CONTROLLER, Survey::Moving));
+        let backend = self.server.backend();
+        let deadline = backend.now().plus(REPORT_TIMEOUT);
+        let request = |node: &Node| backend.spawn(self.router().ask_at(node.id, CONTROLLER, Survey::Moving));
         let mut reports = Vec::new();
         for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
-            let replicas = timeout(host, deadline.since(host.now()), pending).await.ok().and_then(Result::ok);
+            let replicas =
+                timeout(backend, deadline.since(backend.now()), pending).await.ok().and_then(Result::ok);
             let is_metadata = |replica: &Holding| replica.group == GroupId::METADATA && !replica.is_damaged;
             reports.push((node, replicas.into_iter().flatten().find(is_metadata)));
         }

@@ -6,7 +6,7 @@ use crate::connection::Connection;
 use crate::handlers::{name_of, signed, text};
 use bytes::Bytes;
 use flumen_cores::{DeleteRecords, DiskBytes, Producers};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -26,7 +26,7 @@ use std::rc::Rc;
 /// Deletes everything that can be read.
 const HIGH_WATERMARK: i64 = -1;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn delete_records(
         self: &Rc<Self>,
         request: DeleteRecordsRequest,
@@ -108,7 +108,7 @@ impl<H: Host> Connection<H> {
             DescribeLogDirsResult::default().with_log_dir(text(self.setup.data.as_str())).with_topics(topics);
         if version >= 4 {
             let data = std::path::PathBuf::from(&self.setup.data);
-            if let Ok(space) = self.server.host().space(&data).await {
+            if let Ok(space) = self.server.backend().space(&data).await {
                 (result.total_bytes, result.usable_bytes) = (signed(space.total), signed(space.free));
             }
         }
@@ -143,7 +143,7 @@ impl<H: Host> Connection<H> {
                         Ok(_) => {}
                     }
                 }
-                self.server.host().yield_now().await;
+                self.server.backend().yield_now().await;
             }
             let entry = TopicResponse::default().with_name(topic.name);
             topics.push_nested(partitions, |partitions| entry.clone().with_partitions(partitions));

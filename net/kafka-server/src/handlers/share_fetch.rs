@@ -12,7 +12,7 @@ use bytes::Bytes;
 use flumen_cores::{LeaveQueue, REFUSED_WAIT, SettleLent, SettleShared, ShareWish, TakenRecords, only};
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::shares::{Rules, Share};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{Refusal, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
@@ -26,7 +26,7 @@ use std::time::Duration;
 const ASK_EVERY: Duration = Duration::from_secs(2);
 const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Answers either request.
     ///
     /// # Errors
@@ -52,12 +52,12 @@ impl<H: Host> Connection<H> {
     }
 
     async fn in_session(&self, request: ShareRequest, is_fetch: bool) -> Coded<ShareReply> {
-        let host = self.server.host();
-        let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || host.entropy())?;
+        let backend = self.server.backend();
+        let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || backend.entropy())?;
         let bytes = self.share_sessions.borrow().bytes() + session.bytes();
         if !self.share_room.borrow_mut().resize(bytes) {
             self.end_share_session(session).await;
-            host.sleep(wait_of(&request)).await;
+            backend.sleep(wait_of(&request)).await;
             return Err(codes::SHARE_SESSION_LIMIT_REACHED);
         }
         let mut reply = self.acknowledge(&request, &session).await;
@@ -69,7 +69,7 @@ impl<H: Host> Connection<H> {
             self.acquire(&request, &mut session, &mut reply).await;
         } else if request.records_max > 0 {
             // Nothing fits in zero bytes. The wait keeps the client from polling in a busy loop.
-            host.sleep(wait_of(&request)).await;
+            backend.sleep(wait_of(&request)).await;
         }
         reply.lock_ms = session.lock_ms;
         self.share_sessions.borrow_mut().keep(request, session);
@@ -102,7 +102,7 @@ impl<H: Host> Connection<H> {
                 (Ok((shard, group)), Ok(spoken)) => {
                     let settle = SettleLent { group, member: session.holder.member, spoken };
                     let settle = SettleShared { share: request.group.as_str().into(), settle };
-                    asked.push((*named, self.server.host().spawn(self.router().ask(shard, settle))));
+                    asked.push((*named, self.server.backend().spawn(self.router().ask(shard, settle))));
                 }
             }
         }
@@ -137,7 +137,7 @@ impl<H: Host> Connection<H> {
         }
         session.turn = session.turn.wrapping_add(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
-        let terms = session.group.terms_at(UnixMillis(self.server.host().wall_ms()));
+        let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
         let wish = ShareWish {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
@@ -167,13 +167,13 @@ impl<H: Host> Connection<H> {
         }
         // Clients ask again at once, whatever they were told.
         if self.was_refused.replace(is_refused) && is_refused {
-            self.server.host().sleep(wait_of(request).min(REFUSED_WAIT)).await;
+            self.server.backend().sleep(wait_of(request).min(REFUSED_WAIT)).await;
         }
     }
 
     /// Tells the coordinator of topics that are new to the session, and learns the group's settings. Whether there were any.
     async fn learn_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
-        let (host, view) = (self.server.host(), self.view());
+        let (backend, view) = (self.server.backend(), self.view());
         let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
         topics.dedup();
         topics.retain(|topic| view.topic_by_id(*topic).is_some());
@@ -181,15 +181,15 @@ impl<H: Host> Connection<H> {
         if is_new {
             let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::Read(topics.clone()) };
             session.group = self.router().ask_groups(read).await?;
-        } else if host.now() < session.ask_at {
+        } else if backend.now() < session.ask_at {
             return Ok(false);
         } else {
             let asked = self.router().ask_groups(DescribeShareGroups { groups: vec![name.to_owned()] });
-            if let Ok(Ok(told)) = timeout(host, ANSWERED_WITHIN, host.spawn(asked)).await {
+            if let Ok(Ok(told)) = timeout(backend, ANSWERED_WITHIN, backend.spawn(asked)).await {
                 session.group = only(told).map(|group| group.stored).unwrap_or_default();
             }
         }
-        session.ask_at = host.now().plus(ASK_EVERY);
+        session.ask_at = backend.now().plus(ASK_EVERY);
         let terms = session.group.terms();
         let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
             let own = (topic.name.as_str() == name).then(|| self.shard().settings_of(topic));

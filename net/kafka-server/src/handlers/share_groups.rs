@@ -12,7 +12,7 @@ use flumen_engine::groups::{
     ShareGroupDescription, ShareHeartbeat,
 };
 use flumen_engine::metadata::MetadataView;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_kafka::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -31,7 +31,7 @@ use flumen_kafka::{Api, EncodedList, Header};
 use flumen_model::{Code, Error, GroupId, Kind, Offset, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn share_heartbeat(
         &self,
         request: ShareGroupHeartbeatRequest,

@@ -6,7 +6,7 @@ use crate::handlers::{outcome, text};
 use bytes::Bytes;
 use flumen_cores::{ChangeMetadata, CreateTopic, DeleteTopic, GrowTopic};
 use flumen_engine::metadata::{Command, topic_exists};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
 use flumen_kafka::messages::create_partitions_response::CreatePartitionsTopicResult;
 use flumen_kafka::messages::create_topics_request::CreatableTopic;
@@ -31,7 +31,7 @@ const REPEATED: Refusal = (codes::INVALID_REQUEST, "name each topic once in a re
 const OTHER_NAME: Refusal =
     (codes::INVALID_REQUEST, "the topic with this id has another name: give only one of them");
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn create_topics(
         &self,
         request: CreateTopicsRequest,
@@ -42,7 +42,7 @@ impl<H: Host> Connection<H> {
         for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
             results.push(&self.create(topic, request.validate_only, header.version).await);
             // Validating alone places thousands of partitions without ever waiting.
-            self.server.host().yield_now().await;
+            self.server.backend().yield_now().await;
         }
         let (code, message) = refused(REPEATED);
         for name in repeated {
@@ -181,7 +181,7 @@ impl<H: Host> Connection<H> {
         let repeated = self.repeated(request.topics.iter().map(|topic| &topic.name)).await;
         for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
             results.push(&self.grow(topic, request.validate_only).await);
-            self.server.host().yield_now().await;
+            self.server.backend().yield_now().await;
         }
         let (code, message) = refused(REPEATED);
         for name in repeated {

@@ -3,7 +3,7 @@
 
 use crate::NodeConfig;
 use crate::directory::{failed, journal_specs};
-use flumen_io::{Access, Host};
+use flumen_io::{Access, IoBackend};
 use flumen_log::journal::sparse;
 use flumen_log::superblock::Superblock;
 use flumen_model::{Code, Error, Result, UnixMillis};
@@ -47,21 +47,21 @@ impl Label {
     }
 
     /// A run has come to its end.
-    pub(super) async fn finish<H: Host>(&self, host: &H, data: &Path) -> Result<()> {
+    pub(super) async fn finish<B: IoBackend>(&self, backend: &B, data: &Path) -> Result<()> {
         let path = data.join(UNFINISHED);
-        match host.remove_file(&path).await {
+        match backend.remove_file(&path).await {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(failed("cannot remove", &path, &error)),
             // This flushes the directory too.
-            _ => Superblock::rename(host, data, &self.name()).await,
+            _ => Superblock::rename(backend, data, &self.name()).await,
         }
     }
 }
 
 /// The first run begins.
-pub(super) async fn begin<H: Host>(host: &H, data: &Path) -> Result<()> {
+pub(super) async fn begin<B: IoBackend>(backend: &B, data: &Path) -> Result<()> {
     let path = data.join(UNFINISHED);
-    host.open(&path, Access::WRITE).await.map_err(|error| failed("cannot create", &path, &error))?;
-    host.sync_dir(data).await.map_err(|error| failed("cannot sync", data, &error))
+    backend.open(&path, Access::WRITE).await.map_err(|error| failed("cannot create", &path, &error))?;
+    backend.sync_dir(data).await.map_err(|error| failed("cannot sync", data, &error))
 }
 
 /// Keeps a node from starting on a backup that never came to its end.
@@ -78,8 +78,8 @@ pub(crate) fn refuse_unfinished(data: &Path, names: &[String]) -> Result<()> {
 }
 
 /// A node starts on the directory: if that is a backup it says so, preallocates the journals, and is none from then on.
-pub(crate) async fn restore<H: Host>(
-    host: &H,
+pub(crate) async fn restore<B: IoBackend>(
+    backend: &B,
     config: &NodeConfig,
     superblock: &mut Superblock,
     progress: impl FnMut(u64, u64),
@@ -88,7 +88,7 @@ pub(crate) async fn restore<H: Host>(
     match moment {
         None => tracing::warn!("starting from a backup that was cut off: records and positions are missing"),
         Some(moment) => {
-            let age_minutes = host.wall_ms().saturating_sub(moment.0) / 60_000;
+            let age_minutes = backend.wall_ms().saturating_sub(moment.0) / 60_000;
             tracing::warn!(
                 moment_ms = moment.0,
                 age_minutes,
@@ -97,7 +97,7 @@ pub(crate) async fn restore<H: Host>(
             );
         }
     }
-    sparse::preallocate(host, &journal_specs(config, superblock), progress).await?;
+    sparse::preallocate(backend, &journal_specs(config, superblock), progress).await?;
     RESTORED.clone_into(&mut superblock.node_name);
-    Superblock::rename(host, &config.data, RESTORED).await
+    Superblock::rename(backend, &config.data, RESTORED).await
 }

@@ -5,7 +5,7 @@ use flumen_cores::{Describe, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::positions::{Positions, Subscription};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
 use flumen_model::{GroupId, PartitionNumber, TopicId};
@@ -17,7 +17,12 @@ const POSITIONS_SLICE: usize = 2048;
 /// The time that leaders on other nodes have to respond. The core's heartbeat waits meanwhile.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-pub(super) async fn add<H: Host>(host: &H, router: &Router<H>, shard: &Shard<H>, report: &mut CoreReport) {
+pub(super) async fn add<B: IoBackend>(
+    backend: &B,
+    router: &Router<B>,
+    shard: &Shard<B>,
+    report: &mut CoreReport,
+) {
     let Some(control) = shard.control() else { return };
     let view = shard.view();
     // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
@@ -35,10 +40,10 @@ pub(super) async fn add<H: Host>(host: &H, router: &Router<H>, shard: &Shard<H>,
         report.groups.push(group);
         if visited >= POSITIONS_SLICE {
             visited = 0;
-            host.yield_now().await;
+            backend.yield_now().await;
         }
     }
-    report.remote_partitions = remote_ends(host, router, shard, &topics).await;
+    report.remote_partitions = remote_ends(backend, router, shard, &topics).await;
 }
 
 fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> GroupReport {
@@ -62,10 +67,10 @@ fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> Gro
 }
 
 /// Asks the leaders for the ends of those partitions of some topics that have no replica on this node.
-async fn remote_ends<H: Host>(
-    host: &H,
-    router: &Router<H>,
-    shard: &Shard<H>,
+async fn remote_ends<B: IoBackend>(
+    backend: &B,
+    router: &Router<B>,
+    shard: &Shard<B>,
     topics: &BTreeSet<TopicId>,
 ) -> Vec<PartitionEnd> {
     let view = shard.view();
@@ -79,8 +84,8 @@ async fn remote_ends<H: Host>(
     }
     let request = |((node, shard), partitions): (_, Vec<(_, _, _)>)| {
         let response = router.ask_at(node, shard, Describe(partitions.iter().map(|one| one.0).collect()));
-        let timer = host.clone();
-        (partitions, host.spawn(async move { timeout(&timer, DESCRIBE_TIMEOUT, response).await }))
+        let timer = backend.clone();
+        (partitions, backend.spawn(async move { timeout(&timer, DESCRIBE_TIMEOUT, response).await }))
     };
     let mut ends = Vec::new();
     for (partitions, response) in by_leader.into_iter().map(request).collect::<Vec<_>>() {

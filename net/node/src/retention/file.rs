@@ -1,6 +1,6 @@
 //! The file in the data directory that keeps the retention defaults across restarts. Earlier releases ignore it.
 
-use flumen_io::{Access, Buf, Durability, File, Host};
+use flumen_io::{Access, Buf, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::io;
 use std::path::Path;
@@ -11,9 +11,9 @@ const TEMPORARY_NAME: &str = "retention.state.new";
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The file's contents; empty if it is missing or unreadable.
-pub(super) async fn read<H: Host>(host: &H, data: &Path) -> Vec<u8> {
+pub(super) async fn read<B: IoBackend>(backend: &B, data: &Path) -> Vec<u8> {
     let contents = async {
-        let file = host.open(&data.join(NAME), Access::READ).await?;
+        let file = backend.open(&data.join(NAME), Access::READ).await?;
         file.read_at(0, (file.size()?.clamp(1, BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES)).await
     };
     match contents.await {
@@ -28,12 +28,12 @@ pub(super) async fn read<H: Host>(host: &H, data: &Path) -> Vec<u8> {
 }
 
 /// Replaces the file atomically.
-pub(super) async fn write<H: Host>(host: &H, data: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) async fn write<B: IoBackend>(backend: &B, data: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = data.join(TEMPORARY_NAME);
-    let mut buf = host.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
+    let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
     buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
-    let file = host.open(&temporary, Access::DURABLE).await?;
+    let file = backend.open(&temporary, Access::DURABLE).await?;
     file.write_at(buf, 0, Durability::Unhurried).await.0?;
-    host.rename(&temporary, &data.join(NAME)).await?;
-    host.sync_dir(data).await
+    backend.rename(&temporary, &data.join(NAME)).await?;
+    backend.sync_dir(data).await
 }

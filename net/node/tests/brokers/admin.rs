@@ -8,7 +8,7 @@ mod topics;
 use crate::common::batch;
 use crate::common::kafka::{name, produce_of, text};
 use crate::three::{FAILOVER_MOST, on_three, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
@@ -113,7 +113,7 @@ fn an_append_that_wants_more_replicas_than_answer_is_refused_until_they_do() {
         assert_eq!(append(-1).await, 0);
         let follower = 1 + leader % 3;
         three.kill(follower);
-        three.host.sleep(FAILOVER_MOST).await;
+        three.backend.sleep(FAILOVER_MOST).await;
         assert_eq!((append(-1).await, append(1).await), (NOT_ENOUGH_REPLICAS, 0));
         three.start(follower);
         three.wait("it answers again", async || (append(-1).await == 0).then_some(())).await;

@@ -4,7 +4,7 @@ use crate::common::batch;
 use crate::common::kafka::produce_of;
 use crate::offsets::{LATEST, append, list_offsets};
 use crate::three::{SECOND, Three, on_three, on_three_with, others, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::ProduceRequest;
 use flumen_kafka::{Api, Header, client};
 use flumen_model::node::limits::Limits;
@@ -18,7 +18,7 @@ const MANY_BATCHES: usize = 17_000;
 
 fn pause_followers(three: &Rc<Three>, leader: i32, duration: Duration) {
     let paused = three.clone();
-    drop(three.host.spawn(async move { paused.pause(&others(leader), duration).await }));
+    drop(three.backend.spawn(async move { paused.pause(&others(leader), duration).await }));
 }
 
 fn many_batches(acks: i16) -> ProduceRequest {
@@ -58,7 +58,7 @@ fn a_committed_batch_that_misses_min_insync_replicas_is_reported_as_an_unknown_o
         three.make(topic("orders", 1, 3, &[("min.insync.replicas", "3")])).await;
         let leader = three.leader("orders").await;
         let client = three.client(leader).await;
-        three.host.sleep(SECOND).await;
+        three.backend.sleep(SECOND).await;
         three.cut(leader, others(leader)[0]);
         assert_eq!(append(&client, "orders", batch(&["stored"])).await, REQUEST_TIMED_OUT);
         assert_eq!(append(&client, "orders", batch(&["refused"])).await, NOT_ENOUGH_REPLICAS);
@@ -71,13 +71,13 @@ fn min_insync_replicas_is_capped_at_the_assigned_replicas() {
     on_three(13, |three| async move {
         for (name, replicas, min) in [("single", 1, "2"), ("triple", 3, "5")] {
             three.make(topic(name, 1, replicas, &[("min.insync.replicas", min)])).await;
-            three.host.sleep(SECOND).await;
+            three.backend.sleep(SECOND).await;
             let client = three.client(three.leader(name).await).await;
             assert_eq!(append(&client, name, batch(&["v"])).await, 0, "{name}");
         }
         let leader = three.leader("triple").await;
         three.kill(others(leader)[0]);
-        three.host.sleep(6 * SECOND).await;
+        three.backend.sleep(6 * SECOND).await;
         let refused = append(&three.client(leader).await, "triple", batch(&["v"])).await;
         assert_eq!(refused, NOT_ENOUGH_REPLICAS, "an offline replica is still assigned");
     });

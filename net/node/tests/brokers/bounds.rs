@@ -4,7 +4,7 @@ use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, produce_of};
 use crate::offsets::{LATEST, append, list_offsets};
 use crate::three::{SECOND, Three, on_three, on_three_with, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::metadata_request::MetadataRequestTopic;
 use flumen_kafka::messages::*;
@@ -21,23 +21,23 @@ async fn connections_that_sent(three: &Three, node: i32, bytes: &[u8]) -> Vec<Ka
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         let client = three.client(node).await;
-        let _ = flumen_io::local::timeout(&three.host, AT_ONCE / 10, client.send(bytes.to_vec())).await;
+        let _ = flumen_io::local::timeout(&three.backend, AT_ONCE / 10, client.send(bytes.to_vec())).await;
         clients.push(client);
     }
-    three.host.sleep(AT_ONCE).await;
+    three.backend.sleep(AT_ONCE).await;
     clients
 }
 
 /// How long a request with so many batches of 50 KB takes; with none it has one small batch.
 async fn time_to_append(three: &Three, node: i32, batches: usize) -> Duration {
-    let (client, began) = (three.client(node).await, three.host.now());
+    let (client, began) = (three.client(node).await, three.backend.now());
     if batches == 0 {
         assert_eq!(append(&client, "orders", batch(&["v"])).await, 0);
     } else {
         let response: ProduceResponse = client.ask_in(Api::Produce, 12, &large_produce(batches)).await;
         assert!(response.responses[0].partition_responses.iter().all(|part| part.error_code == 0));
     }
-    three.host.now().since(began)
+    three.backend.now().since(began)
 }
 
 fn large_produce(batches: usize) -> ProduceRequest {
@@ -143,7 +143,7 @@ fn fetches_shrink_while_other_clients_leave_their_responses_unread() {
         let header = Header { api: Api::Fetch, version: 12, correlation: 1 };
         let pipelined = client::request(header, "test", &request).repeat(10);
         let not_reading = connections_that_sent(&three, leader, &pipelined).await;
-        three.host.sleep(SECOND).await;
+        three.backend.sleep(SECOND).await;
         assert!((50_000..100_000).contains(&fetched_bytes().await));
         drop(not_reading);
         three.wait("fetches are large again", async || (fetched_bytes().await > 200_000).then_some(())).await;

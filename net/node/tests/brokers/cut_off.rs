@@ -4,7 +4,7 @@ use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, text};
 use crate::offsets::append;
 use crate::three::{SECOND, Three, on_three, others, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::*;
 use std::time::Duration;
@@ -15,15 +15,15 @@ const RESUMES_WITHIN: Duration = Duration::from_secs(6);
 /// Retries a request as Kafka's clients do: on the same connection while that is open, then on the next node. `attempt` returns
 /// whether it succeeded, or `None` when the connection has closed.
 async fn retry_from(three: &Three, mut node: i32, attempt: impl AsyncFn(&KafkaClient) -> Option<bool>) {
-    let began = three.host.now();
+    let began = three.backend.now();
     let mut client = three.client(node).await;
     loop {
         let outcome = attempt(&client).await;
-        let waited = three.host.now().since(began);
+        let waited = three.backend.now().since(began);
         assert!(waited < RESUMES_WITHIN, "the client is still at node {node} after {waited:?}");
         match outcome {
             Some(true) => return,
-            Some(false) => three.host.sleep(SECOND / 10).await,
+            Some(false) => three.backend.sleep(SECOND / 10).await,
             None => {
                 node = others(node)[0];
                 client = three.client(node).await;
@@ -54,7 +54,7 @@ fn a_group_member_of_an_isolated_coordinator_reaches_the_new_coordinator() {
         three.make(topic("orders", 1, 3, &[])).await;
         let (_, old) = three.coordinator(1).await;
         three.isolate(old);
-        three.host.sleep(2 * SECOND).await;
+        three.backend.sleep(2 * SECOND).await;
         let request = HeartbeatRequest::default().with_group_id(GroupId(text("billing")));
         let request = request.with_member_id(text("member"));
         retry_from(&three, old, async |client| {
@@ -86,12 +86,12 @@ fn an_isolated_node_keeps_serving_partitions_that_have_their_only_replica_there(
         three.make(topic("single", 1, 1, &[])).await;
         let leader = three.leader("single").await;
         three.isolate(leader);
-        three.host.sleep(RESUMES_WITHIN).await;
+        three.backend.sleep(RESUMES_WITHIN).await;
         let client = three.client(leader).await;
         assert_eq!(client.topic("single").await.topics[0].partitions[0].leader_id.0, leader);
         for _ in 0..3 {
             assert_eq!(append(&client, "single", batch(&["v"])).await, 0);
-            three.host.sleep(SECOND).await;
+            three.backend.sleep(SECOND).await;
         }
     });
 }
@@ -104,7 +104,7 @@ fn with_one_link_cut_every_node_names_a_leader_for_every_partition() {
             let controller = three.controller().await;
             let [a, b] = others(controller);
             three.cut(a, if cuts_off_controller { controller } else { b });
-            three.host.sleep(RESUMES_WITHIN).await;
+            three.backend.sleep(RESUMES_WITHIN).await;
             // A node without a controller sends its clients away instead.
             for id in (1..=3).filter(|id| !(cuts_off_controller && *id == a)) {
                 let told = three.told(id, &["orders"]).await.unwrap();

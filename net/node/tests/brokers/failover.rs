@@ -3,7 +3,7 @@
 use crate::producer::Producer;
 use crate::reader::Reader;
 use crate::three::{FAILOVER_MOST, SECOND, on_three, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use std::rc::Rc;
 
 #[test]
@@ -14,20 +14,20 @@ fn writes_go_on_with_the_next_leader_and_every_record_is_read_once_and_in_order(
             let producer = Rc::new(Producer::new(&three, three.controller().await, "orders").await);
             let reader = Rc::new(Reader::new("orders"));
             let (writer, at) = (producer.clone(), three.clone());
-            let writing = three.host.spawn(async move { writer.run(&at).await });
+            let writing = three.backend.spawn(async move { writer.run(&at).await });
             let (writer, at, eyes) = (producer.clone(), three.clone(), reader.clone());
             let has_all = move |read| writer.ends.get() && read == writer.acked.get();
-            let reading = three.host.spawn(async move { eyes.run(&at, has_all).await });
+            let reading = three.backend.spawn(async move { eyes.run(&at, has_all).await });
             for _ in 0..3 {
-                three.host.sleep(SECOND).await;
+                three.backend.sleep(SECOND).await;
                 let (_, leader) = producer.last.get();
                 three.kill(leader);
-                let killed = three.host.now();
+                let killed = three.backend.now();
                 let is_led = async || (producer.last.get().1 != leader).then(|| producer.last.get().0);
                 let took = three.wait("another leads", is_led).await.since(killed);
                 assert!(took < FAILOVER_MOST, "seed {seed}: the next ack came after {took:?}");
                 three.start(leader);
-                three.host.sleep(SECOND).await;
+                three.backend.sleep(SECOND).await;
             }
             producer.ends.set(true);
             writing.await;

@@ -4,7 +4,7 @@ use crate::common::batch;
 use crate::common::kafka::{KafkaClient, name, text};
 use crate::offsets::{LATEST, append, list_offsets};
 use crate::three::{Three, on_three, others, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 use std::rc::Rc;
@@ -14,10 +14,10 @@ use std::time::Duration;
 fn isolate_and_starve(three: &Rc<Three>, id: i32) {
     three.isolate(id);
     let starved = three.clone();
-    drop(three.host.spawn(async move {
+    drop(three.backend.spawn(async move {
         loop {
             starved.pause(&[id], Duration::from_millis(200)).await;
-            starved.host.sleep(Duration::from_millis(10)).await;
+            starved.backend.sleep(Duration::from_millis(10)).await;
         }
     }));
 }
@@ -53,7 +53,7 @@ fn a_starved_controller_does_not_deny_a_topic_that_its_successor_created() {
         let stale = three.client(old).await;
         isolate_and_starve(&three, old);
         let next = others(old)[0];
-        three.host.sleep(Duration::from_secs(2)).await;
+        three.backend.sleep(Duration::from_secs(2)).await;
         assert_eq!(three.create(next, topic("new", 1, 1, &[])).await.0, 0);
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name("new")]);
         let response: DeleteTopicsResponse = stale.ask_in(Api::DeleteTopics, 5, &request).await;
@@ -68,7 +68,7 @@ fn a_starved_coordinator_does_not_list_groups_without_those_of_its_successor() {
         let (_, old) = three.coordinator(1).await;
         let stale = three.client(old).await;
         isolate_and_starve(&three, old);
-        three.host.sleep(Duration::from_secs(2)).await;
+        three.backend.sleep(Duration::from_secs(2)).await;
         let part = offset_commit_request::OffsetCommitRequestPartition::default();
         let topic = offset_commit_request::OffsetCommitRequestTopic::default().with_name(name("orders"));
         let commit = OffsetCommitRequest::default()

@@ -5,7 +5,7 @@ use crate::common::kafka::{KafkaClient, produce_of};
 use crate::three::{SECOND, Three};
 use bytes::Bytes;
 use flumen_io::local::timeout;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::{InitProducerIdRequest, InitProducerIdResponse, ProduceResponse};
 use flumen_kafka::{Api, Header, client};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
@@ -42,7 +42,7 @@ impl Producer {
             topic,
             id,
             acked: Cell::new(0),
-            last: Cell::new((three.host.now(), 0)),
+            last: Cell::new((three.backend.now(), 0)),
             ends: Cell::new(false),
         }
     }
@@ -66,7 +66,7 @@ impl Producer {
             if let Some(client) = three.connect(leader).await {
                 self.send(three, leader, &client, &mut made).await;
             }
-            three.host.sleep(SECOND / 50).await;
+            three.backend.sleep(SECOND / 50).await;
         }
     }
 
@@ -84,7 +84,7 @@ impl Producer {
             if sent == self.acked.get() {
                 return;
             }
-            let Ok(Some(answer)) = timeout(&three.host, SECOND, client.answer()).await else { return };
+            let Ok(Some(answer)) = timeout(&three.backend, SECOND, client.answer()).await else { return };
             let number = self.acked.get();
             let header = Header { api: Api::Produce, version: PRODUCE, correlation: number as i32 };
             let answer: ProduceResponse = client::read_answer(header, answer).unwrap();
@@ -96,8 +96,8 @@ impl Producer {
                 error => panic!("batch {number} is refused for good with {error}: {:?}", part.error_message),
             }
             self.acked.set(number + 1);
-            self.last.set((three.host.now(), leader));
-            three.host.sleep(PAUSE).await;
+            self.last.set((three.backend.now(), leader));
+            three.backend.sleep(PAUSE).await;
         }
     }
 }

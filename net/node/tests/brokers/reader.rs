@@ -4,7 +4,7 @@
 use crate::common::kafka::{KafkaClient, name};
 use crate::common::values_of;
 use crate::three::{SECOND, Three};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::Api;
 use flumen_kafka::messages::*;
@@ -33,9 +33,9 @@ impl Reader {
                 let reading =
                     async { while !has_all(self.read.get()) && self.step(&client).await.is_some() {} };
                 // A dead leader says nothing for ever.
-                let _ = timeout(&three.host, 2 * SECOND, reading).await;
+                let _ = timeout(&three.backend, 2 * SECOND, reading).await;
             }
-            three.host.sleep(SECOND / 50).await;
+            three.backend.sleep(SECOND / 50).await;
         }
     }
 

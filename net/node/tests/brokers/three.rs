@@ -2,7 +2,7 @@
 
 use crate::common::kafka::{KafkaClient, listening, name, text};
 use crate::common::{MemHost, Seen, config};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
 use flumen_kafka::Api;
@@ -37,7 +37,7 @@ struct Node {
 
 /// The nodes are numbered from 1, as brokers are.
 pub struct Three {
-    pub host: MemHost,
+    pub backend: MemHost,
     cluster: MemCluster,
     limits: Limits,
     nodes: [Node; 3],
@@ -67,10 +67,10 @@ pub fn on_three_with<F: Future<Output = ()> + 'static>(
     let cluster = MemCluster::new();
     let network = cluster.clone();
     let machines = [1, 2, 3].map(|id| cluster.machine(&format!("node {id}"), [10, 0, 0, id].into()));
-    let script = move |host: MemHost| async move {
+    let script = move |backend: MemHost| async move {
         let nodes =
             machines.map(|machine| Node { machine, process: RefCell::default(), seen: RefCell::default() });
-        let three = Rc::new(Three { host, cluster: network, limits, nodes });
+        let three = Rc::new(Three { backend, cluster: network, limits, nodes });
         (1..=3).for_each(|id| three.start(id));
         for id in 1..=3 {
             three.wait("knows all three", async || three.told(id, &[]).await?.is_whole().then_some(())).await;
@@ -154,7 +154,7 @@ impl Three {
             ids.iter().for_each(|id| act(self.node(*id).process.borrow().as_ref().expect("it runs")));
         };
         each(MemProcess::pause);
-        self.host.sleep(duration).await;
+        self.backend.sleep(duration).await;
         each(MemProcess::resume);
     }
 
@@ -175,7 +175,7 @@ impl Three {
 
     /// A new connection; `None` where nobody answers.
     pub async fn connect(&self, id: i32) -> Option<KafkaClient> {
-        KafkaClient::connect_to(&self.host, self.node(id).machine.address(KAFKA)).await.ok()
+        KafkaClient::connect_to(&self.backend, self.node(id).machine.address(KAFKA)).await.ok()
     }
 
     /// A connection to a node that is there.
@@ -193,7 +193,7 @@ impl Three {
             .with_topics(Some(wanted.collect()))
             .with_allow_auto_topic_creation(false);
         let asked = client.try_ask::<MetadataResponse>(Api::Metadata, 13, &request);
-        let told = timeout(&self.host, SECOND, asked).await.ok()??;
+        let told = timeout(&self.backend, SECOND, asked).await.ok()??;
         let brokers = told.brokers.iter().map(|one| (one.node_id.0, format!("{}:{}", &*one.host, one.port)));
         let topics = told.topics.iter().filter(|topic| topic.error_code == 0);
         let partitions = topics.flat_map(|topic| &topic.partitions);
@@ -208,14 +208,14 @@ impl Three {
 
     /// Waits for something that comes by itself.
     pub async fn wait<T>(&self, what: &str, look: impl AsyncFn() -> Option<T>) -> T {
-        let began = self.host.now();
+        let began = self.backend.now();
         loop {
             if let Some(found) = look().await {
                 return found;
             }
-            let waited = self.host.now().since(began);
+            let waited = self.backend.now().since(began);
             assert!(waited < 20 * SECOND, "after {waited:?} it still is not so: {what}; {}", self.in_words());
-            self.host.sleep(LOOK_EVERY).await;
+            self.backend.sleep(LOOK_EVERY).await;
         }
     }
 

@@ -1,7 +1,7 @@
 //! What clients are told of brokers, leaders, controller and coordinator.
 
 use crate::three::{FAILOVER_MOST, SECOND, on_three, others, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
@@ -43,7 +43,7 @@ fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_agai
         three.make(topic("orders", 3, 3, &[])).await;
         let before = three.told(1, &["orders"]).await.unwrap();
         [2, 3].into_iter().for_each(|id| three.kill(id));
-        three.host.sleep(2 * FAILOVER_MOST).await;
+        three.backend.sleep(2 * FAILOVER_MOST).await;
         let told = three.told(1, &["orders"]).await.unwrap();
         assert!(told.brokers.contains(&before.brokers[0]), "{:?}", told.brokers);
         assert_eq!(told.partitions, [(codes::LEADER_NOT_AVAILABLE, -1, -1); 3]);
@@ -54,14 +54,14 @@ fn whoever_is_left_alone_names_no_leader_and_itself_as_a_broker_and_is_well_agai
         assert_ne!(groups.error_code, 0, "no answer looks as if there were no groups");
 
         [2, 3].into_iter().for_each(|id| three.start(id));
-        let began = three.host.now();
+        let began = three.backend.now();
         for id in 1..=3 {
             let is_well = async || three.told(id, &["orders"]).await.filter(|told| told.is_whole());
             let after = three.wait("it is led again", is_well).await;
             let epochs = before.partitions.iter().zip(&after.partitions);
             assert!(epochs.into_iter().all(|(before, after)| before.2 < after.2), "{before:?} {after:?}");
         }
-        assert!(three.host.now().since(began) < 10 * SECOND);
+        assert!(three.backend.now().since(began) < 10 * SECOND);
     });
 }
 
@@ -103,10 +103,10 @@ fn a_topic_with_replication_factor_two_lists_two_replicas_and_always_the_leader(
         // After these failovers some partition is led by its third copy.
         for dead in [1, 2] {
             three.kill(dead);
-            three.host.sleep(2 * FAILOVER_MOST).await;
+            three.backend.sleep(2 * FAILOVER_MOST).await;
             check(3).await;
             three.start(dead);
-            three.host.sleep(SECOND).await;
+            three.backend.sleep(SECOND).await;
         }
     });
 }

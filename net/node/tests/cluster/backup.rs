@@ -8,8 +8,8 @@ use flumen_engine::Records;
 use flumen_engine::backup::Original;
 use flumen_engine::metadata::Metadata;
 use flumen_engine::positions::Positions;
-use flumen_io::Host;
-use flumen_io::mem::{Aim, Link, MemHost};
+use flumen_io::IoBackend;
+use flumen_io::mem::{Aim, Link, MemBackend};
 use flumen_log::GroupState;
 use flumen_model::{GroupId, Kind, Offset, Result};
 use flumen_node::backup::back_up;
@@ -43,8 +43,8 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
     let (machine, config, mut original) =
         (nodes.machine(SPARE).clone(), nodes.config(SPARE), Cluster(nodes.clone()));
     let process = machine.start(|_| {
-        vec![move |host: MemHost| async move {
-            back_up(&host, &config, &mut original).await.unwrap();
+        vec![move |backend: MemBackend| async move {
+            back_up(&backend, &config, &mut original).await.unwrap();
         }]
     });
     process.at_change(Aim { path: String::new(), changes, polls: changes % 5 }, move || machine.cut_power());
@@ -52,8 +52,8 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
     nodes.machine(SPARE).cut_power();
     let (config, end) = (nodes.config(SPARE), Rc::new(Cell::new(0)));
     let found = end.clone();
-    let check = move |host: MemHost| async move {
-        let report = check_directory(&host, &config.data, &config.limits).await.unwrap();
+    let check = move |backend: MemBackend| async move {
+        let report = check_directory(&backend, &config.data, &config.limits).await.unwrap();
         assert!(
             report.damage.is_empty() && report.partitions.iter().all(|one| one.damaged.is_none()),
             "{report:?}"
@@ -81,7 +81,7 @@ fn a_loss_of_power_leaves_a_backup_whole_and_never_shorter() {
             }
             nodes.insist(&TrimRequest { group, before_offset: Offset(18 * round as u64) }).await.unwrap();
             let before =
-                std::mem::replace(&mut end, back_up_until(&nodes, 1 + nodes.host.entropy() % 60).await);
+                std::mem::replace(&mut end, back_up_until(&nodes, 1 + nodes.backend.entropy() % 60).await);
             assert!(end >= before);
             nodes.insist(&DeleteTopicRequest { name: "passing".into() }).await.unwrap();
             nodes.start(round % 3);
@@ -129,7 +129,7 @@ fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
                 }
             }
             nodes.cluster.heal_links();
-            nodes.host.sleep(ms(5_000)).await;
+            nodes.backend.sleep(ms(5_000)).await;
             for group in groups {
                 assert_eq!(is_current(group).await, Ok(true), "node {lagging}, Raft group {group}");
             }

@@ -3,7 +3,7 @@
 use crate::client::describe;
 use crate::each;
 use crate::nodes::{Nodes, ms};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::MetadataResponse;
 
@@ -19,7 +19,7 @@ impl Nodes {
         }
         self.start_with(node, |config| config.limits.fill_bytes_per_second = 100);
         self.wait_ready().await;
-        self.host.sleep(ms(8_000)).await;
+        self.backend.sleep(ms(8_000)).await;
     }
 
     /// The ISR that each of the three nodes reports.
@@ -46,7 +46,7 @@ fn a_replica_is_outside_the_isr_on_every_node_until_it_has_all_records() {
         nodes.kill(1);
         nodes.start(1);
         nodes.wait_ready().await;
-        nodes.host.sleep(ms(8_000)).await;
+        nodes.backend.sleep(ms(8_000)).await;
         assert_eq!(nodes.isr_by_node().await, [[1, 2, 3]; 3]);
     });
 }

@@ -2,8 +2,8 @@
 
 use crate::common::batch;
 use bytes::BytesMut;
-use flumen_io::mem::MemHost;
-use flumen_io::{Host, Read, Stream};
+use flumen_io::mem::MemBackend;
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
@@ -19,13 +19,13 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 
 pub struct Client {
-    stream: <MemHost as Host>::Stream,
+    stream: <MemBackend as IoBackend>::Stream,
     received: RefCell<BytesMut>,
 }
 
 impl Client {
-    pub async fn connect(host: &MemHost, address: SocketAddr) -> Option<Client> {
-        let stream = host.connect(address).await.ok()?;
+    pub async fn connect(backend: &MemBackend, address: SocketAddr) -> Option<Client> {
+        let stream = backend.connect(address).await.ok()?;
         Some(Client { stream, received: RefCell::default() })
     }
 

@@ -4,7 +4,7 @@ use crate::client::{describe, fetch};
 use crate::common::values_of;
 use crate::nodes::{Nodes, ms};
 use crate::{codes, each};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{FetchResponse, MetadataResponse};
 use std::time::Duration;
@@ -32,10 +32,10 @@ impl Nodes {
 
     /// All that a partition has, from whoever leads it, and who that is.
     async fn read(&self, topic: &str, partition: usize) -> (usize, Vec<String>) {
-        let until = self.host.now().plus(WHOLE_AFTER);
+        let until = self.backend.now().plus(WHOLE_AFTER);
         let (mut next, mut values) = (0, Vec::new());
         loop {
-            assert!(self.host.now() < until, "nobody serves {topic}/{partition}");
+            assert!(self.backend.now() < until, "nobody serves {topic}/{partition}");
             for node in (0..3).filter(|node| self.runs(*node)) {
                 let request = fetch(topic, partition as i32, next);
                 let answer: Option<FetchResponse> = self.ask_one(node, Api::Fetch, 11, &request).await;
@@ -51,7 +51,7 @@ impl Nodes {
                     return (node, values);
                 }
             }
-            self.host.sleep(ms(20)).await;
+            self.backend.sleep(ms(20)).await;
         }
     }
 }
@@ -61,7 +61,7 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
     each(2, |nodes| async move {
         nodes.create("orders", 3, -1).await;
         nodes.create("gone", 3, -1).await;
-        let draw = nodes.host.entropy() as usize;
+        let draw = nodes.backend.entropy() as usize;
         for round in 0..3 {
             for partition in 0..3 {
                 nodes.produce("orders", partition, &format!("before-{round}")).await;
@@ -77,7 +77,7 @@ fn every_disk_may_be_lost_one_after_the_other_and_everything_is_still_there() {
             }
             nodes.create(&format!("during-{round}"), 2, -1).await;
             nodes.wait_ready().await;
-            nodes.host.sleep(WHOLE_AFTER).await;
+            nodes.backend.sleep(WHOLE_AFTER).await;
             nodes.wait_equal().await;
         }
         assert_eq!(nodes.positions().await, 1, "what the group has committed outlives all first disks");
@@ -108,7 +108,7 @@ fn a_partition_with_one_replica_begins_again_when_that_is_lost_and_clients_take_
         for partition in 0..3 {
             nodes.produce("single", partition, "before").await;
         }
-        let lost = (nodes.host.entropy() % 3) as usize;
+        let lost = (nodes.backend.entropy() % 3) as usize;
         let mut before = Vec::new();
         for partition in 0..3 {
             before.push(nodes.epoch_of("single", partition).await);
@@ -132,15 +132,15 @@ fn a_new_disk_waits_for_the_others_and_begins_nothing_of_its_own() {
     each(2, |nodes| async move {
         nodes.create("orders", 2, -1).await;
         nodes.produce("orders", 0, "kept").await;
-        let (lost, away) = (nodes.host.entropy() as usize % 3, nodes.host.entropy() as usize % 2 + 1);
+        let (lost, away) = (nodes.backend.entropy() as usize % 3, nodes.backend.entropy() as usize % 2 + 1);
         let away = (lost + away) % 3;
         nodes.kill(away);
         nodes.lose_disk(lost);
-        nodes.host.sleep(Duration::from_secs(20)).await;
+        nodes.backend.sleep(Duration::from_secs(20)).await;
         assert!(!nodes.is_ready(lost), "one disk of three is no majority");
         nodes.start(away);
         nodes.wait_ready().await;
-        nodes.host.sleep(WHOLE_AFTER).await;
+        nodes.backend.sleep(WHOLE_AFTER).await;
         nodes.wait_equal().await;
         assert_eq!(nodes.read("orders", 0).await.1, ["kept"]);
     });
@@ -167,7 +167,7 @@ fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
         let mut written = Vec::new();
         for node in 0..3 {
             for value in ["before", "rotten", "behind"].map(|word| format!("{word}-{node}")) {
-                nodes.host.sleep(ms(500)).await;
+                nodes.backend.sleep(ms(500)).await;
                 nodes.produce("orders", 0, &value).await;
                 written.push(value);
             }
@@ -176,10 +176,10 @@ fn a_replica_with_a_damaged_journal_is_made_anew_and_counts_again() {
             nodes.damage_journals(node, &format!("rotten-{node}"));
             nodes.start(node);
             // It ends once more: before, while or after it is made anew.
-            nodes.host.sleep(ms(4_900 + nodes.host.entropy() % 1_500)).await;
+            nodes.backend.sleep(ms(4_900 + nodes.backend.entropy() % 1_500)).await;
             nodes.kill(node);
             nodes.start(node);
-            nodes.host.sleep(WHOLE_AFTER).await;
+            nodes.backend.sleep(WHOLE_AFTER).await;
             nodes.wait_equal().await;
         }
         let (_, mut values) = nodes.read("orders", 0).await;
@@ -193,7 +193,7 @@ fn damaged_replicas_stay_while_the_others_are_no_majority() {
     each(1, |nodes| async move {
         nodes.create("orders", 1, -1).await;
         for value in ["before", "rotten", "behind"] {
-            nodes.host.sleep(ms(500)).await;
+            nodes.backend.sleep(ms(500)).await;
             nodes.produce("orders", 0, value).await;
         }
         nodes.wait_equal().await;
@@ -204,7 +204,7 @@ fn damaged_replicas_stay_while_the_others_are_no_majority() {
             nodes.damage_journals(node, "rotten");
             nodes.start(node);
         }
-        nodes.host.sleep(WHOLE_AFTER).await;
+        nodes.backend.sleep(WHOLE_AFTER).await;
         for node in followers {
             assert_eq!(nodes.ends(node).await.into_values().map(|end| end.0).sum::<u64>(), 1);
         }

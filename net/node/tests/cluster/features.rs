@@ -6,8 +6,8 @@ use crate::nodes::{Nodes, PEERS, SECRET};
 use bytes::Bytes;
 use flumen_cores::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemProcess};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{GroupId, NodeId, Result, ShardId};
 use flumen_node::Secret;
@@ -21,7 +21,7 @@ const QUEUES: u64 = Feature::Queues as u64;
 const MOVES: u64 = Feature::Moves as u64;
 const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
-struct Ears(Weak<Router<MemHost>>);
+struct Ears(Weak<Router<MemBackend>>);
 
 impl Audience for Ears {
     fn hear(&self, _: GroupId, _: Message) {}
@@ -40,7 +40,7 @@ impl Audience for Ears {
 /// A node that speaks with the controller alone.
 struct Played {
     roster: Rc<Roster>,
-    router: Rc<Router<MemHost>>,
+    router: Rc<Router<MemBackend>>,
     controller: NodeId,
 }
 
@@ -48,8 +48,8 @@ impl Played {
     fn start(nodes: &Nodes, me: Identity, (controller, member): (NodeId, Member)) -> Played {
         let roster = Rc::new(Roster::new(me, Some(Secret::from_file(SECRET).unwrap())));
         roster.set_members([(controller, member)]);
-        let router = Router::new(nodes.host.clone(), 0, 1, |_, _| false);
-        let links = Links::new(nodes.host.clone(), roster.clone(), Rc::new(Ears(Rc::downgrade(&router))));
+        let router = Router::new(nodes.backend.clone(), 0, 1, |_, _| false);
+        let links = Links::new(nodes.backend.clone(), roster.clone(), Rc::new(Ears(Rc::downgrade(&router))));
         router.connect_nodes(me.node.unwrap(), move |(node, shard), parcel| links.ask(node, shard, parcel));
         Played { roster, router, controller }
     }
@@ -83,7 +83,7 @@ fn stranger(features_known: u64) -> Identity {
 impl Nodes {
     async fn identity_of(&self, node: usize) -> Identity {
         let roster = Roster::new(stranger(u64::MAX), Some(Secret::from_file(SECRET).unwrap()));
-        introduce(&self.host, &roster, self.machine(node).address(PEERS)).await.unwrap()
+        introduce(&self.backend, &roster, self.machine(node).address(PEERS)).await.unwrap()
     }
 
     /// Forms a cluster whose third node only greets the others, as release 0.1.0. Returns that node's process.
@@ -95,13 +95,13 @@ impl Nodes {
         let address = self.machine(2).address(PEERS);
         let process = self.machine(2).start(|_| {
             let secret = Secret::from_file(SECRET).unwrap();
-            vec![move |host: MemHost| async move {
+            vec![move |backend: MemBackend| async move {
                 let roster = Rc::new(Roster::new(old, Some(secret)));
-                Door::open(host, roster, address, drop).await.unwrap().run().await;
+                Door::open(backend, roster, address, drop).await.unwrap().run().await;
             }]
         });
         self.wait_ready().await;
-        self.host.sleep(Duration::from_secs(1)).await;
+        self.backend.sleep(Duration::from_secs(1)).await;
         process
     }
 
@@ -124,7 +124,7 @@ fn a_cluster_of_empty_nodes_of_one_release_has_all_features_and_creates_a_queue_
             }
             nodes.wait_ready().await;
             nodes.kill(2);
-            nodes.host.sleep(Duration::from_secs(6)).await;
+            nodes.backend.sleep(Duration::from_secs(6)).await;
             let settings = vec![("queue".to_owned(), "true".to_owned())];
             nodes
                 .insist(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings })
@@ -156,7 +156,7 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
     each_unstarted(2, |nodes| async move {
         nodes.grow_from_used_directory().await;
         let controller = nodes.leaders().await.0.unwrap();
-        let third = (controller + 1 + (nodes.host.entropy() % 2) as usize) % 3;
+        let third = (controller + 1 + (nodes.backend.entropy() % 2) as usize) % 3;
         let who = async |node: usize| nodes.identity_of(node).await;
         let (there, today) = (who(controller).await, who(third).await);
         assert_eq!((today.features_needed, today.features_known & QUEUES), (MOVES, QUEUES));
@@ -170,26 +170,26 @@ fn a_feature_comes_only_when_all_can_read_it_and_then_nobody_gets_in_who_cannot(
         let third_id = third + 1;
         assert_eq!(said, format!("node {third_id} runs a release that cannot read queues: upgrade it first"));
         assert!(old.finalize(1 << 62).await.unwrap_err().message.contains("0x4000000000000000: upgrade it"));
-        nodes.host.sleep(Duration::from_secs(5)).await;
+        nodes.backend.sleep(Duration::from_secs(5)).await;
         let said = old.finalize(QUEUES).await.unwrap_err().message;
         assert!(said.starts_with(&format!("node {third_id} does not answer")), "{said}");
         assert!((0..3).all(|node| !has_taken_on(&nodes, node)), "nothing was asked for that was done");
 
         nodes.start(third);
         nodes.wait_ready().await;
-        nodes.host.sleep(Duration::from_secs(2)).await;
+        nodes.backend.sleep(Duration::from_secs(2)).await;
         let new = Played::start(&nodes, today, place);
         assert_eq!(new.finalize(QUEUES).await, Ok(()));
         assert!(has_taken_on(&nodes, controller), "what comes next may need it");
         assert_eq!(new.finalize(QUEUES).await, Ok(()), "it is on already");
-        nodes.host.sleep(Duration::from_secs(3)).await;
+        nodes.backend.sleep(Duration::from_secs(3)).await;
         assert!((0..3).all(|node| has_taken_on(&nodes, node)));
 
         assert!(old.finalize(QUEUES).await.is_err(), "its connection has ended");
         let cluster = today.cluster.unwrap();
-        let refused = recognize(&nodes.host, &old.roster, address, cluster).await.unwrap_err().message;
+        let refused = recognize(&nodes.backend, &old.roster, address, cluster).await.unwrap_err().message;
         assert_eq!(refused, "the cluster uses features 0x8: upgrade this node, which lacks them");
-        assert_eq!(recognize(&nodes.host, &new.roster, address, cluster).await, Ok(third != 0));
+        assert_eq!(recognize(&nodes.backend, &new.roster, address, cluster).await, Ok(third != 0));
 
         (0..3).for_each(|node| nodes.kill(node));
         (0..3).for_each(|node| nodes.start(node));

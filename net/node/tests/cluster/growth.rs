@@ -3,7 +3,7 @@
 use crate::client::{describe, produce};
 use crate::each;
 use crate::nodes::{Nodes, PEERS, ms};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::{MetadataResponse, ProduceResponse};
 use flumen_model::cluster::Order;
@@ -53,7 +53,7 @@ fn a_machine_that_joins_takes_the_place_of_a_dead_one_without_an_order_and_a_fre
     each(2, |nodes| async move {
         nodes.stock("orders", -1, 40).await;
         nodes.kill(0);
-        nodes.host.sleep(ms(10_000)).await;
+        nodes.backend.sleep(ms(10_000)).await;
         nodes.let_join(3).await;
         assert_eq!(nodes.holders("orders").await, [2, 3, 4]);
         nodes.kill(3);
@@ -77,7 +77,7 @@ fn a_node_that_comes_back_elsewhere_finds_a_controller_that_joined_while_it_was_
         nodes.remove(0).await;
         nodes.remove(1).await;
         nodes.order(Order::Drain(NodeId(3))).await.unwrap();
-        nodes.host.sleep(ms(6_000)).await;
+        nodes.backend.sleep(ms(6_000)).await;
         assert!(nodes.leaders().await.0 > Some(3));
         nodes.start_with(3, |config| cluster(config).listen.set_port(PEERS + 1));
         nodes.carry_out(Order::Look).await;
@@ -93,7 +93,7 @@ fn a_node_without_a_replica_names_the_new_leader_and_its_epoch() {
         nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
         nodes.kill(0);
         nodes.produce("orders", 0, "on").await;
-        nodes.host.sleep(ms(100)).await;
+        nodes.backend.sleep(ms(100)).await;
         let told = async |node| {
             let mut told: MetadataResponse =
                 nodes.ask_one(node, Api::Metadata, 9, &describe("orders")).await.unwrap();
@@ -110,7 +110,7 @@ fn of_two_nodes_an_ack_means_both_disks_where_the_topic_asks_for_that() {
         nodes.remove(2).await;
         let voter = nodes.leaders().await.0.unwrap();
         let is_acked_beside_a_hanging_disk = async || {
-            nodes.host.sleep(ms(1_000)).await;
+            nodes.backend.sleep(ms(1_000)).await;
             nodes.machine(1 - voter).world().hang_disk(ms(700));
             let answer: Option<ProduceResponse> =
                 nodes.ask_one(voter, Api::Produce, 9, &produce("orders", 0, "one")).await;
@@ -143,7 +143,7 @@ fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cor
             let answer: Option<ProduceResponse> =
                 nodes.ask_one(voter.0 as usize - 1, Api::Produce, 9, &produce("orders", 0, "one")).await;
             assert!(answer.is_none_or(|answer| answer.responses[0].partition_responses[0].error_code != 0));
-            nodes.host.sleep(ms(30)).await;
+            nodes.backend.sleep(ms(30)).await;
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::nodes::{Nodes, ms};
 use crate::{each, each_unstarted};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::{NodeId, ShardId};
@@ -13,7 +13,7 @@ impl Nodes {
     pub async fn progress_when(&self, is_so: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = Progress::default();
         for _ in 0..100 {
-            self.host.sleep(ms(200)).await;
+            self.backend.sleep(ms(200)).await;
             progress = self.order(Order::Look).await.unwrap();
             if is_so(&progress) {
                 return progress;
@@ -40,7 +40,7 @@ fn a_full_node_gets_nothing_that_must_move_and_is_named_by_a_move_that_waits_for
         nodes.stock("orders", -1, 20).await;
         nodes.carry_out(nodes.move_of("orders", &[1, 2, 3]).await).await;
         nodes.machine(3).world().set_free_space(Some(1 << 20));
-        nodes.host.sleep(ms(3_000)).await;
+        nodes.backend.sleep(ms(3_000)).await;
         nodes.carry_out(Order::Drain(NodeId(3))).await;
         assert_eq!(nodes.holders("orders").await, [1, 2, 5]);
         nodes.order(nodes.move_of("orders", &[1, 4, 5]).await).await.unwrap();
@@ -63,7 +63,7 @@ fn a_dead_nodes_replicas_wait_neither_for_a_large_move_nor_for_a_throttle_that_w
         let Order::Move(large, _) = nodes.move_of("large", &[]).await else { unreachable!() };
         nodes.order(Order::Move(large, vec![(NodeId(4), Some(ShardId(0)))])).await.unwrap();
         nodes.kill(0);
-        nodes.host.sleep(ms(10_000)).await;
+        nodes.backend.sleep(ms(10_000)).await;
         nodes.progress_when(|progress| progress.moving == [large] && progress.waiting == 0).await;
         assert_eq!((nodes.holders("a").await, nodes.holders("b").await), (vec![2, 3, 4], vec![2, 3, 4]));
     });
@@ -94,15 +94,15 @@ fn a_node_that_was_emptied_as_dead_gets_its_share_back_from_the_next_controller_
         nodes.create("orders", 4, -1).await;
         nodes.let_join(3).await;
         nodes.kill(3);
-        nodes.host.sleep(ms(10_000)).await;
+        nodes.backend.sleep(ms(10_000)).await;
         nodes.carry_out(Order::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 0);
         let controller = nodes.leaders().await.0.unwrap();
         nodes.kill(controller);
         nodes.start(controller);
-        nodes.host.sleep(ms(2_500)).await;
+        nodes.backend.sleep(ms(2_500)).await;
         nodes.start(3);
-        nodes.host.sleep(ms(3_000)).await;
+        nodes.backend.sleep(ms(3_000)).await;
         nodes.carry_out(Order::Look).await;
         assert_eq!(nodes.replicas_on("orders", 4).await, 3);
     });
@@ -114,7 +114,7 @@ fn only_the_replacement_of_a_node_turns_moves_on_while_nobody_knows_its_release(
         nodes.form_with_older_release().await.kill();
         (0..2).for_each(|node| nodes.kill(node));
         (0..2).for_each(|node| nodes.start(node));
-        nodes.host.sleep(ms(6_000)).await;
+        nodes.backend.sleep(ms(6_000)).await;
         let refused = nodes.order(Order::Balance).await.unwrap_err().message;
         assert!(refused.contains("node 3 does not answer"), "{refused}");
         nodes.start(3);
@@ -129,8 +129,8 @@ fn partitions_are_added_beside_a_join_whoever_loses_his_power() {
         nodes.stock("orders", -1, 10).await;
         nodes.start(3);
         let fails = async {
-            nodes.host.sleep(ms(nodes.host.entropy() % 30)).await;
-            let node = nodes.host.entropy() as usize % 3;
+            nodes.backend.sleep(ms(nodes.backend.entropy() % 30)).await;
+            let node = nodes.backend.entropy() as usize % 3;
             nodes.machine(node).cut_power();
             nodes.kill(node);
             nodes.start(node);
@@ -152,7 +152,7 @@ fn a_node_without_a_vote_that_was_removed_while_it_was_cut_off_hears_of_it() {
     each(1, |nodes| async move {
         nodes.let_join(3).await;
         nodes.cut_off(3);
-        nodes.host.sleep(ms(4_000)).await;
+        nodes.backend.sleep(ms(4_000)).await;
         nodes.carry_out(Order::Remove(NodeId(4), false)).await;
         nodes.cluster.heal_links();
         assert!(nodes.last_word(3).await.contains("was removed"));

@@ -4,7 +4,7 @@ use crate::client::{describe, fetch, produce, text};
 use crate::common::{Asker, values_of};
 use crate::nodes::{MACHINES, NATIVE, Nodes, ms};
 use crate::{codes, each};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::{
@@ -42,7 +42,7 @@ impl Nodes {
         for value in values {
             for topic in TOPICS {
                 let mut batch = BatchBuilder::new(1 << 10, Compression::None).unwrap();
-                batch.append(UnixMillis(self.host.wall_ms()), None, Some(value.as_bytes()), &[]).unwrap();
+                batch.append(UnixMillis(self.backend.wall_ms()), None, Some(value.as_bytes()), &[]).unwrap();
                 let mut request = produce(topic, 0, "");
                 request.topic_data[0].partition_data[0].records = Some(batch.finish());
                 self.ask((Api::Produce, 9), &request, |answer: ProduceResponse| {
@@ -64,7 +64,7 @@ impl Nodes {
         let positions =
             vec![Position { group, offset: Offset(OLD), leader_epoch: 0, metadata: String::new() }];
         self.insist(&CommitPositionsRequest { subscription: "jobs".to_owned(), positions }).await.unwrap();
-        self.host.sleep(ms(2_000)).await;
+        self.backend.sleep(ms(2_000)).await;
     }
 
     /// What a Kafka consumer reads from an offset on. It must never have to reset its offset: by default it would skip to the end.
@@ -93,7 +93,7 @@ impl Nodes {
             .with_partitions(vec![FetchPartition::default()]);
         let request = ShareFetchRequest::default()
             .with_group_id(Some(text("auditors").into()))
-            .with_member_id(Some(text(&self.host.entropy().to_string())))
+            .with_member_id(Some(text(&self.backend.entropy().to_string())))
             .with_max_records(100)
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
@@ -110,11 +110,12 @@ impl Nodes {
     async fn begin_work(&self, take: &TakeRequest) -> (Rc<Asker>, TakeReply) {
         let places = (0..MACHINES).filter(|node| self.runs(*node)).flat_map(|node| [(node, 0), (node, 1)]);
         for (node, shard) in places.cycle().take(200) {
-            let asker = Asker::connect_newest_to(&self.host, self.machine(node).address(NATIVE), shard).await;
+            let asker =
+                Asker::connect_newest_to(&self.backend, self.machine(node).address(NATIVE), shard).await;
             if let Ok(taken) = asker.ask(take).await {
                 return (asker, taken);
             }
-            self.host.sleep(ms(50)).await;
+            self.backend.sleep(ms(50)).await;
         }
         panic!("the queue has no leader");
     }
@@ -178,7 +179,7 @@ fn readers_skip_nothing_after_the_only_replica_lost_its_disk() {
 
         let events = nodes.partition_of("events").await;
         let subscriber =
-            Asker::connect_to(&nodes.host, nodes.machine(2).address(NATIVE), events.shard.0).await;
+            Asker::connect_to(&nodes.backend, nodes.machine(2).address(NATIVE), events.shard.0).await;
         let subscribe =
             SubscribeRequest { group: events.group, handle: 1, offset: Offset(OLD), credit_bytes: 1 << 20 };
         subscriber.ask(&subscribe).await.unwrap();

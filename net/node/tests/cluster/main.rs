@@ -21,7 +21,7 @@ mod recover;
 mod retention;
 
 use client::{commit, committed, create, describe, heartbeat, join, produce, sync};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::{join2, timeout};
 use flumen_io::mem::{Aim, Link, MemCluster};
 use flumen_kafka::messages::*;
@@ -59,7 +59,7 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
         cluster.set_story(std::env::var("FLUMEN_STORY").is_ok());
         let _last = Last { seed, cluster: cluster.clone() };
         let shared = cluster.clone();
-        let run = cluster.run(seed, move |host| script(Nodes::new(host, shared)));
+        let run = cluster.run(seed, move |backend| script(Nodes::new(backend, shared)));
         run.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         cluster.scrap();
     }
@@ -154,11 +154,11 @@ fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() 
             let before = round * 10;
             nodes.commit("orders", before + 1, member).await;
             producers.insert(nodes.new_producer().await);
-            nodes.host.sleep(ms(nodes.host.entropy() % 300)).await;
+            nodes.backend.sleep(ms(nodes.backend.entropy() % 300)).await;
             let (controller, coordinator) = nodes.leaders().await;
             let killed = if round % 2 == 0 { coordinator } else { controller }.unwrap();
             nodes.kill(killed);
-            let began = nodes.host.now();
+            let began = nodes.backend.now();
             // Nobody has to join again.
             nodes.commit("orders", before + 2, member).await;
             nodes
@@ -170,7 +170,7 @@ fn a_group_and_everything_else_go_on_whoever_is_killed_and_who_returns_agrees() 
             nodes.create(&format!("round-{round}"), 2, -1).await;
             nodes.produce("orders", 1, "goes on").await;
             producers.insert(nodes.new_producer().await);
-            let took = nodes.host.now().since(began);
+            let took = nodes.backend.now().since(began);
             assert!(took < WELL_WITHIN, "everything went on after {took:?}");
             nodes.start(killed);
             nodes.wait_ready().await;
@@ -185,14 +185,14 @@ fn when_a_process_is_killed_others_lead_at_once_and_do_not_wait_until_they_miss_
     each(2, |nodes| async move {
         nodes.create("orders", 6, -1).await;
         for killed in 0..3 {
-            nodes.host.sleep(Duration::from_secs(1)).await;
+            nodes.backend.sleep(Duration::from_secs(1)).await;
             nodes.kill(killed);
-            let began = nodes.host.now();
+            let began = nodes.backend.now();
             for partition in 0..6 {
                 nodes.produce("orders", partition, "goes on").await;
             }
             nodes.new_producer().await;
-            let took = nodes.host.now().since(began);
+            let took = nodes.backend.now().since(began);
             assert!(took < ms(500), "everything went on after {took:?}");
             nodes.start(killed);
             nodes.wait_ready().await;
@@ -211,10 +211,10 @@ fn whoever_waits_at_a_coordinator_that_is_cut_off_is_sent_to_look_for_another() 
         let request = join("billing", "");
         let second = client.ask::<JoinGroupResponse>(Api::JoinGroup, 3, &request);
         let cut = async {
-            nodes.host.sleep(ms(200)).await;
+            nodes.backend.sleep(ms(200)).await;
             nodes.cut_off(coordinator);
         };
-        let (answer, ()) = timeout(&nodes.host, Duration::from_secs(5), join2(second, cut)).await.unwrap();
+        let (answer, ()) = timeout(&nodes.backend, Duration::from_secs(5), join2(second, cut)).await.unwrap();
         let code = answer.unwrap().error_code;
         assert!([14, 16].contains(&code), "{code}");
     });
@@ -227,7 +227,7 @@ fn a_topic_is_there_when_its_partitions_have_leaders() {
             let far = Link { delay: ms(50), ..Link::default() };
             nodes.cluster.set_links(nodes.machine(one), nodes.machine(other), far);
         }
-        nodes.host.sleep(Duration::from_secs(1)).await;
+        nodes.backend.sleep(Duration::from_secs(1)).await;
         let controller = nodes.leaders().await.0.unwrap();
         let (client, request) = (nodes.connect(controller).await, create("orders", 6, -1));
         let answer: CreateTopicsResponse = client.ask(Api::CreateTopics, 5, &request).await.unwrap();
@@ -248,7 +248,7 @@ fn nobody_is_told_an_older_offset_than_was_acked_whomever_he_asks() {
         for node in 0..3 {
             let (nodes, acked, reads, is_over) =
                 (nodes.clone(), acked.clone(), reads.clone(), is_over.clone());
-            drop(nodes.host.clone().spawn(async move {
+            drop(nodes.backend.clone().spawn(async move {
                 while !is_over.get() {
                     let before: i64 = acked.get();
                     let request = committed("billing", "orders");
@@ -259,22 +259,22 @@ fn nobody_is_told_an_older_offset_than_was_acked_whomever_he_asks() {
                         assert!(told >= before, "node {} says {told} after {before} was acked", node + 1);
                         reads.set(reads.get() + 1);
                     }
-                    nodes.host.sleep(ms(5)).await;
+                    nodes.backend.sleep(ms(5)).await;
                 }
             }));
         }
         for round in 0..3 {
-            let cut = (nodes.host.entropy() % 3) as usize;
+            let cut = (nodes.backend.entropy() % 3) as usize;
             nodes.cut_off(cut);
             // What it passes on would come when the links are good again: later than what is committed meanwhile.
             nodes.avoided.set(Some(cut));
             for offset in 1..=20 {
                 nodes.commit("orders", round * 100 + offset, ("", -1)).await;
                 acked.set(round * 100 + offset);
-                nodes.host.sleep(ms(nodes.host.entropy() % 20)).await;
+                nodes.backend.sleep(ms(nodes.backend.entropy() % 20)).await;
             }
             nodes.cluster.heal_links();
-            nodes.host.sleep(ms(nodes.host.entropy() % 500)).await;
+            nodes.backend.sleep(ms(nodes.backend.entropy() % 500)).await;
         }
         is_over.set(true);
         assert!(reads.get() > 100, "{} reads", reads.get());
@@ -286,7 +286,7 @@ fn a_node_that_begins_again_is_silent_until_it_knows_what_it_knew_and_deletes_no
     each(2, |nodes| async move {
         nodes.create("old", 2, -1).await;
         nodes.produce("old", 0, "kept").await;
-        let draw = |end: u64| nodes.host.entropy() % end;
+        let draw = |end: u64| nodes.backend.entropy() % end;
         let node = draw(3) as usize;
         // When the second shard makes partitions, the first may not have written yet that they are committed.
         let aim = Aim { path: "shard-01/".into(), changes: 1, polls: draw(8) };
@@ -294,7 +294,7 @@ fn a_node_that_begins_again_is_silent_until_it_knows_what_it_knew_and_deletes_no
         let files = nodes.machine(node).world().files();
         nodes.cut_off(node);
         nodes.start(node);
-        nodes.host.sleep(Duration::from_secs(5)).await;
+        nodes.backend.sleep(Duration::from_secs(5)).await;
         if nodes.is_ready(node) {
             let known = nodes.partitions_of(node, "new").await.unwrap_or(0);
             assert_eq!(nodes.ends(node).await.len(), 2 + known, "it has partitions that it does not know");
@@ -340,9 +340,9 @@ fn topics_and_deletions_of_one_node_are_seen_on_all_and_after_all_have_begun_aga
 #[test]
 fn what_is_new_goes_to_the_nodes_that_are_there() {
     each(1, |nodes| async move {
-        let away = (nodes.host.entropy() % 3) as usize;
+        let away = (nodes.backend.entropy() % 3) as usize;
         nodes.kill(away);
-        nodes.host.sleep(Duration::from_secs(6)).await;
+        nodes.backend.sleep(Duration::from_secs(6)).await;
         nodes.create("single", 6, 1).await;
         let mut held = 0;
         for node in (0..3).filter(|node| *node != away) {
@@ -352,7 +352,7 @@ fn what_is_new_goes_to_the_nodes_that_are_there() {
         nodes.start(away);
         nodes.wait_ready().await;
         // The others look for it once a second.
-        nodes.host.sleep(Duration::from_secs(3)).await;
+        nodes.backend.sleep(Duration::from_secs(3)).await;
         nodes.create("more", 6, 1).await;
         assert!(!nodes.ends(away).await.is_empty(), "it is there again, and has the most room");
     });

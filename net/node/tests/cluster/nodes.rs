@@ -2,9 +2,9 @@
 
 use crate::client::Client;
 use crate::common::config;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_io::mem::{Aim, ClusterMachine, Link, MemCluster, MemHost, MemProcess};
+use flumen_io::mem::{Aim, ClusterMachine, Link, MemBackend, MemCluster, MemProcess};
 use flumen_kafka::Api;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Error, NodeId, Offset};
@@ -79,7 +79,7 @@ struct Life {
 }
 
 pub struct Nodes {
-    pub host: MemHost,
+    pub backend: MemBackend,
     pub cluster: MemCluster,
     /// A node that clients do not ask.
     pub avoided: Cell<Option<usize>>,
@@ -121,12 +121,12 @@ fn config_of(machines: &[ClusterMachine], node: usize) -> NodeConfig {
 
 impl Nodes {
     /// Machines with empty disks.
-    pub fn new(host: MemHost, cluster: MemCluster) -> Rc<Nodes> {
+    pub fn new(backend: MemBackend, cluster: MemCluster) -> Rc<Nodes> {
         let machine = |number: u8| cluster.machine(&format!("node-{number}"), [10, 0, 0, number].into());
         let machines = (1..=MACHINES as u8).map(machine).collect();
         let lives = RefCell::new((0..MACHINES).map(|_| None).collect());
         Rc::new(Nodes {
-            host,
+            backend,
             cluster,
             avoided: Cell::default(),
             within: Cell::new(WELL_WITHIN),
@@ -180,7 +180,7 @@ impl Nodes {
         let process = self.lives.borrow()[node].as_ref().expect("it runs").process.clone();
         let machine = self.machines[node].clone();
         process.at_change(aim, move || machine.cut_power());
-        timeout(&self.host, WELL_WITHIN, process.ended()).await.expect("it comes to that change");
+        timeout(&self.backend, WELL_WITHIN, process.ended()).await.expect("it comes to that change");
         self.lives.borrow_mut()[node] = None;
     }
 
@@ -212,7 +212,7 @@ impl Nodes {
     }
 
     pub async fn connect(&self, node: usize) -> Client {
-        Client::connect(&self.host, self.machines[node].address(KAFKA)).await.unwrap()
+        Client::connect(&self.backend, self.machines[node].address(KAFKA)).await.unwrap()
     }
 
     /// Asks one node, if it answers in time.
@@ -225,10 +225,10 @@ impl Nodes {
     ) -> Option<A> {
         let address = self.machines[node].address(KAFKA);
         let answer = async {
-            let client = Client::connect(&self.host, address).await?;
+            let client = Client::connect(&self.backend, address).await?;
             client.ask(api, version, request).await
         };
-        timeout(&self.host, PATIENCE, answer).await.ok().flatten()
+        timeout(&self.backend, PATIENCE, answer).await.ok().flatten()
     }
 
     /// Asks one node after the other until `good` takes an answer, which must not take long.
@@ -238,15 +238,15 @@ impl Nodes {
         request: &impl Encodable,
         mut good: impl FnMut(A) -> Option<T>,
     ) -> T {
-        let until = self.host.now().plus(self.within.get());
+        let until = self.backend.now().plus(self.within.get());
         loop {
             for node in (0..MACHINES).filter(|node| self.runs(*node) && self.avoided.get() != Some(*node)) {
                 if let Some(good) = self.ask_one(node, api, version, request).await.and_then(&mut good) {
                     return good;
                 }
             }
-            assert!(self.host.now() < until, "{api:?} is not answered within {:?}", self.within.get());
-            self.host.sleep(ms(5)).await;
+            assert!(self.backend.now() < until, "{api:?} is not answered within {:?}", self.within.get());
+            self.backend.sleep(ms(5)).await;
         }
     }
 
@@ -258,7 +258,7 @@ impl Nodes {
             if let Some(report) = handle.take_report(0) {
                 return report;
             }
-            self.host.sleep(ms(5)).await;
+            self.backend.sleep(ms(5)).await;
         }
     }
 
@@ -296,14 +296,14 @@ impl Nodes {
 
     /// Waits until all three nodes have the same partitions, as far.
     pub async fn wait_equal(&self) {
-        let until = self.host.now().plus(Duration::from_secs(10));
+        let until = self.backend.now().plus(Duration::from_secs(10));
         loop {
             let ends = [self.ends(0).await, self.ends(1).await, self.ends(2).await];
             if ends[0] == ends[1] && ends[1] == ends[2] {
                 return;
             }
-            assert!(self.host.now() < until, "the nodes do not agree: {ends:#?}");
-            self.host.sleep(ms(50)).await;
+            assert!(self.backend.now() < until, "the nodes do not agree: {ends:#?}");
+            self.backend.sleep(ms(50)).await;
         }
     }
 }

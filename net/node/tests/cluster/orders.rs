@@ -4,7 +4,7 @@ use crate::client::fetch;
 use crate::common::raw::{Raw, request};
 use crate::nodes::{MACHINES, NATIVE, Nodes, ms};
 use bytes::BytesMut;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::Api;
 use flumen_kafka::messages::FetchResponse;
@@ -21,7 +21,7 @@ impl Nodes {
     pub async fn native<R: Request>(&self, node: usize, asked: &R) -> Option<Result<R::Reply>> {
         let answer = async {
             let (raw, mut opening) = (
-                Raw::connect_to(&self.host, self.machine(node).address(NATIVE)).await.ok()?,
+                Raw::connect_to(&self.backend, self.machine(node).address(NATIVE)).await.ok()?,
                 BytesMut::new(),
             );
             encode_opening(0, &HelloRequest::following(RECOVERY_CLIENT_ID, None), &mut opening).unwrap();
@@ -29,7 +29,7 @@ impl Nodes {
             raw.frame().await.ok()??;
             Some(decode_reply::<R>(&raw.frame().await.ok()??.body))
         };
-        timeout(&self.host, ms(20_000), answer).await.ok()?
+        timeout(&self.backend, ms(20_000), answer).await.ok()?
     }
 
     /// Asks any node, until one says yes or no.
@@ -39,7 +39,7 @@ impl Nodes {
                 Some(answer) if answer.as_ref().err().is_none_or(|error| error.kind() == Kind::Invalid) => {
                     return answer;
                 }
-                _ => self.host.sleep(ms(100)).await,
+                _ => self.backend.sleep(ms(100)).await,
             }
         }
         panic!("{:?} is not answered", R::KIND);
@@ -53,7 +53,7 @@ impl Nodes {
     pub async fn carry_out(&self, order: Order) {
         let mut progress = self.order(order).await.unwrap();
         for _ in 0..300 {
-            self.host.sleep(ms(200)).await;
+            self.backend.sleep(ms(200)).await;
             if progress == Progress::default() {
                 return;
             }
@@ -64,7 +64,7 @@ impl Nodes {
 
     /// The order to have a topic's first partition on some nodes, by their numbers.
     pub async fn move_of(&self, topic: &str, to: &[u32]) -> Order {
-        self.host.sleep(ms(100)).await;
+        self.backend.sleep(ms(100)).await;
         let told = self.insist(&MetadataRequest { topics: vec![topic.to_owned()] }).await.unwrap();
         Order::Move(told.topics[0].partitions[0].group, to.iter().map(|node| (NodeId(*node), None)).collect())
     }

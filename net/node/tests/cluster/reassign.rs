@@ -3,7 +3,7 @@
 use crate::client::{describe, text};
 use crate::each;
 use crate::nodes::{Nodes, ms};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -102,7 +102,7 @@ fn a_throttled_move_is_listed_until_it_is_cancelled_or_let_go() {
         nodes.throttle(4, Some("1000")).await;
         for is_cancelled in [true, false] {
             assert_eq!(nodes.reassign(Some(&[4, 2, 3]), false).await, 0);
-            nodes.host.sleep(ms(5_000)).await;
+            nodes.backend.sleep(ms(5_000)).await;
             assert_eq!(nodes.listed().await, [[vec![4, 2, 3, 1], vec![4], vec![1]]]);
             let told = nodes.told().await;
             assert_eq!(
@@ -138,7 +138,7 @@ fn wrong_assignments_get_kafkas_codes_and_elections_happen_at_once() {
         nodes.produce("orders", 0, "on").await;
         assert_eq!(nodes.elect(0).await, 80);
         nodes.kill(1);
-        nodes.host.sleep(ms(5_000)).await;
+        nodes.backend.sleep(ms(5_000)).await;
         assert_eq!(nodes.elect(1).await, 83, "no request of a client gives records up");
     });
 }
@@ -155,7 +155,7 @@ fn a_drain_begins_no_more_than_its_budget_has_room_for() {
         }
         nodes.throttle(4, Some("1000")).await;
         nodes.order(Order::Drain(NodeId(1))).await.unwrap();
-        nodes.host.sleep(ms(3_000)).await;
+        nodes.backend.sleep(ms(3_000)).await;
         let progress = nodes.order(Order::Drain(NodeId(1))).await.unwrap();
         assert_eq!((progress.moving.len(), progress.waiting), (2, 1));
         nodes.delete("a").await;

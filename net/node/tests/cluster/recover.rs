@@ -2,7 +2,7 @@
 
 use crate::each;
 use crate::nodes::{Nodes, ms};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_model::cluster::{Loss, Order};
 use flumen_model::{NodeId, Result};
@@ -35,7 +35,7 @@ fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power
         nodes.stock("orders", -1, 30).await;
         nodes.stock("scratch", 1, 2).await;
         nodes.carry_out(nodes.move_of("scratch", &[3]).await).await;
-        nodes.host.sleep(ms(500)).await;
+        nodes.backend.sleep(ms(500)).await;
         assert!(nodes.recover(&[2, 3], true).await.unwrap_err().message.contains("node 2 answers"));
         let producer = nodes.new_producer().await;
         (0..3).for_each(|node| nodes.lose_power(node));
@@ -50,7 +50,10 @@ fn the_last_of_three_says_what_is_lost_goes_on_and_grows_again_even_if_its_power
         }
         let fails = async {
             // While the state groups are seized, or the partitions.
-            nodes.host.sleep(ms(nodes.host.entropy() % 200 + nodes.host.entropy() % 2 * 2_050)).await;
+            nodes
+                .backend
+                .sleep(ms(nodes.backend.entropy() % 200 + nodes.backend.entropy() % 2 * 2_050))
+                .await;
             nodes.lose_power(0);
             nodes.start(0);
         };
@@ -85,12 +88,12 @@ fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_k
         }
         nodes.throttle(2, Some("1000")).await;
         nodes.order(nodes.move_of("half", &[2]).await).await.unwrap();
-        nodes.host.sleep(ms(3_000)).await;
+        nodes.backend.sleep(ms(3_000)).await;
         nodes.produce("half", 0, "newest").await;
-        nodes.host.sleep(ms(500)).await;
+        nodes.backend.sleep(ms(500)).await;
         (3..5).for_each(|node| nodes.lose_power(node));
         nodes.throttle(2, None).await;
-        nodes.host.sleep(ms(15_000)).await;
+        nodes.backend.sleep(ms(15_000)).await;
         assert!(
             nodes
                 .order(Order::Look)
@@ -101,9 +104,9 @@ fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_k
                 .any(|(_, why)| why.contains("cluster recover"))
         );
         let cut = async {
-            nodes.host.sleep(ms(nodes.host.entropy() % 2_200)).await;
+            nodes.backend.sleep(ms(nodes.backend.entropy() % 2_200)).await;
             nodes.cut_off(2);
-            nodes.host.sleep(ms(500)).await;
+            nodes.backend.sleep(ms(500)).await;
             nodes.cluster.heal_links();
         };
         let losses = join2(nodes.recover(&[4, 5], true), cut).await.0.unwrap();
@@ -128,10 +131,10 @@ fn what_the_newest_replica_lacks_and_an_older_one_has_is_not_given_up() {
         nodes.stock("orders", -1, 40).await;
         nodes.carry_out(nodes.move_of("orders", &[4, 5, 3]).await).await;
         nodes.order(nodes.move_of("orders", &[4, 5, 2]).await).await.unwrap();
-        nodes.host.sleep(ms(2_000)).await;
+        nodes.backend.sleep(ms(2_000)).await;
         nodes.cut_off(2);
         nodes.produce("orders", 0, "newest").await;
-        nodes.host.sleep(ms(200)).await;
+        nodes.backend.sleep(ms(200)).await;
         (3..5).for_each(|node| nodes.lose_power(node));
         nodes.cluster.heal_links();
         let losses = nodes.recover(&[4, 5], true).await.unwrap();
@@ -148,7 +151,7 @@ fn an_only_replica_whose_disk_is_lost_on_its_way_is_named_and_goes_on_by_order()
         nodes.carry_out(nodes.move_of("scratch", &[1]).await).await;
         nodes.throttle(2, Some("1000")).await;
         nodes.order(nodes.move_of("scratch", &[2]).await).await.unwrap();
-        nodes.host.sleep(ms(2_000)).await;
+        nodes.backend.sleep(ms(2_000)).await;
         nodes.kill(0);
         nodes.machine(0).replace_disk();
         nodes.start(0);

@@ -6,7 +6,7 @@ use crate::common::{self, Asker, config, run_node};
 use crate::each;
 use crate::nodes::Nodes;
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::messages::create_topics_request::CreatableTopicConfig;
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -95,14 +95,14 @@ impl Nodes {
 fn a_node_that_joins_without_the_retention_of_the_others_deletes_nothing() {
     each(1, |nodes| async move {
         nodes.restart_with(0, |config| config.topic_defaults = defaults(&[("retention.ms", "-1")])).await;
-        let last_month = nodes.host.wall_ms() - 30 * DAY_MS;
+        let last_month = nodes.backend.wall_ms() - 30 * DAY_MS;
         nodes.create_with_records("audit", 4, &[], last_month).await;
         nodes.create_with_records("own", 4, &[("retention.ms", "60000")], last_month).await;
         // The only node that keeps everything is offline when the new one comes.
         nodes.kill(0);
         nodes.start(3);
         nodes.wait_ready().await;
-        nodes.host.sleep(PASSES).await;
+        nodes.backend.sleep(PASSES).await;
         assert_eq!((nodes.truncated("audit", 4).await, nodes.truncated("own", 4).await), (0, 4));
     });
 }
@@ -110,12 +110,12 @@ fn a_node_that_joins_without_the_retention_of_the_others_deletes_nothing() {
 #[test]
 fn records_expire_by_the_clocks_of_a_majority() {
     each(1, |nodes| async move {
-        nodes.create_with_records("fresh", 3, &[], nodes.host.wall_ms()).await;
+        nodes.create_with_records("fresh", 3, &[], nodes.backend.wall_ms()).await;
         nodes.set_clock(0, 8 * DAY_MS);
-        nodes.host.sleep(PASSES).await;
+        nodes.backend.sleep(PASSES).await;
         assert_eq!(nodes.truncated("fresh", 3).await, 0);
         nodes.set_clock(1, 8 * DAY_MS);
-        nodes.host.sleep(PASSES).await;
+        nodes.backend.sleep(PASSES).await;
         assert_eq!(nodes.truncated("fresh", 3).await, 3);
     });
 }
@@ -129,7 +129,7 @@ fn a_coordinator_whose_clock_is_ahead_keeps_the_committed_offsets() {
         nodes.create("orders", 1, -1).await;
         nodes.commit("orders", 1, ("", -1)).await;
         nodes.set_clock(nodes.leaders().await.1.unwrap(), DAY_MS);
-        nodes.host.sleep(Duration::from_secs(65)).await;
+        nodes.backend.sleep(Duration::from_secs(65)).await;
         let request = committed("billing", "orders");
         let offset = nodes.ask((Api::OffsetFetch, 5), &request, |answer: OffsetFetchResponse| {
             (answer.error_code == codes::NONE).then(|| answer.topics[0].partitions[0].committed_offset)
@@ -142,17 +142,17 @@ fn a_coordinator_whose_clock_is_ahead_keeps_the_committed_offsets() {
 fn a_leader_whose_clock_is_behind_does_not_stamp_records_as_expired() {
     each(1, |nodes| async move {
         nodes.set_clock(0, -8 * DAY_MS);
-        nodes.host.sleep(Duration::from_secs(6)).await;
+        nodes.backend.sleep(Duration::from_secs(6)).await;
         nodes.create_with_records("stamped", 3, &[("message.timestamp.type", "LogAppendTime")], 0).await;
         nodes.set_clock(0, 0);
-        nodes.host.sleep(PASSES).await;
+        nodes.backend.sleep(PASSES).await;
         assert_eq!(nodes.truncated("stamped", 3).await, 0);
     });
 }
 
 /// A single node with a native client.
 struct Single {
-    host: common::MemHost,
+    backend: common::MemHost,
     client: Rc<Asker>,
 }
 
@@ -164,9 +164,9 @@ impl Single {
             1,
             config,
             |machine| machine,
-            async |host| {
-                let client = Asker::connect(&host, 0).await;
-                script(Single { host, client }).await;
+            async |backend| {
+                let client = Asker::connect(&backend, 0).await;
+                script(Single { backend, client }).await;
             },
         );
     }
@@ -197,14 +197,14 @@ fn a_lowered_default_holds_just_the_records_that_the_previous_one_kept_for_an_ho
     let world = MemWorld::new();
     Single::run(&world, config(1), async |node| {
         for (topic, age_days) in [("kept", 2), ("expired", 6)] {
-            node.produce(node.create(topic, &[]).await, node.host.wall_ms() - age_days * DAY_MS, 10).await;
+            node.produce(node.create(topic, &[]).await, node.backend.wall_ms() - age_days * DAY_MS, 10).await;
         }
     });
     let lowered = || NodeConfig { topic_defaults: defaults(&[("retention.ms", "60000")]), ..config(1) };
     world.set_wall_clock(2 * DAY_MS, 0);
     Single::run(&world, lowered(), async |node| {
-        node.produce(node.create("new", &[]).await, node.host.wall_ms() - DAY_MS, 10).await;
-        node.host.sleep(PASSES).await;
+        node.produce(node.create("new", &[]).await, node.backend.wall_ms() - DAY_MS, 10).await;
+        node.backend.sleep(PASSES).await;
         assert_eq!(
             [node.log_start("kept").await, node.log_start("expired").await, node.log_start("new").await],
             [0, 1, 1]
@@ -213,7 +213,7 @@ fn a_lowered_default_holds_just_the_records_that_the_previous_one_kept_for_an_ho
     for (minutes, start) in [(55, 0), (61, 1)] {
         world.set_wall_clock(2 * DAY_MS + minutes * MINUTE_MS, 0);
         Single::run(&world, lowered(), async move |node| {
-            node.host.sleep(PASSES).await;
+            node.backend.sleep(PASSES).await;
             assert_eq!(node.log_start("kept").await, start, "after {minutes} minutes");
         });
     }
@@ -224,17 +224,17 @@ fn deletion_by_age_and_only_that_spares_records_after_their_append() {
     let mut config = config(1);
     (config.limits.retention_grace_ms, config.limits.idle_ms_max) = (40_000, 60_000);
     Single::run(&MemWorld::new(), config, async |node| {
-        let last_year = node.host.wall_ms() - 365 * DAY_MS;
+        let last_year = node.backend.wall_ms() - 365 * DAY_MS;
         node.produce(node.create("backfill", &[]).await, last_year, 10).await;
         node.produce(node.create("short", &[("retention.ms", "1000")]).await, last_year, 10).await;
         let bounded = node.create("bounded", &[("retention.bytes", "1")]).await;
         for _ in 0..4 {
             node.produce(bounded, last_year, 300_000).await;
         }
-        node.host.sleep(Duration::from_secs(39)).await;
+        node.backend.sleep(Duration::from_secs(39)).await;
         assert_eq!((node.log_start("backfill").await, node.log_start("short").await), (0, 1));
         assert!(node.log_start("bounded").await > 0);
-        node.host.sleep(PASSES).await;
+        node.backend.sleep(PASSES).await;
         assert_eq!(node.log_start("backfill").await, 1);
     });
 }
@@ -247,14 +247,14 @@ fn a_queue_enforces_its_time_to_live_while_records_trickle_in() {
         node.produce(untimed, -1, 10).await;
         for second in 0..30_u64 {
             // Large enough that most are only on disk.
-            node.produce(jobs, node.host.wall_ms(), 20_000).await;
-            node.produce(untimed, node.host.wall_ms(), 10).await;
+            node.produce(jobs, node.backend.wall_ms(), 20_000).await;
+            node.produce(untimed, node.backend.wall_ms(), 10).await;
             let start = node.log_start("jobs").await;
             assert!(
                 (second.saturating_sub(14)..=second.saturating_sub(7)).contains(&start),
                 "{start} after {second} s"
             );
-            node.host.sleep(Duration::from_secs(1)).await;
+            node.backend.sleep(Duration::from_secs(1)).await;
         }
         assert_eq!(node.log_start("untimed").await, 0, "a record without a timestamp has no age");
     });

@@ -2,7 +2,7 @@
 
 use super::{MemHost, batch};
 use bytes::{Bytes, BytesMut};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::client::{self, Decodable, Encodable};
 use flumen_kafka::messages::metadata_request::MetadataRequestTopic;
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -27,17 +27,17 @@ pub fn listening(at: SocketAddr, default_partitions: u32) -> KafkaConfig {
 }
 
 pub struct KafkaClient {
-    pub stream: <MemHost as Host>::Stream,
+    pub stream: <MemHost as IoBackend>::Stream,
     received: RefCell<BytesMut>,
 }
 
 impl KafkaClient {
-    pub async fn connect(host: &MemHost) -> KafkaClient {
-        KafkaClient::connect_to(host, KAFKA.parse().unwrap()).await.unwrap()
+    pub async fn connect(backend: &MemHost) -> KafkaClient {
+        KafkaClient::connect_to(backend, KAFKA.parse().unwrap()).await.unwrap()
     }
 
-    pub async fn connect_to(host: &MemHost, address: SocketAddr) -> io::Result<KafkaClient> {
-        Ok(KafkaClient { stream: host.connect(address).await?, received: RefCell::default() })
+    pub async fn connect_to(backend: &MemHost, address: SocketAddr) -> io::Result<KafkaClient> {
+        Ok(KafkaClient { stream: backend.connect(address).await?, received: RefCell::default() })
     }
 
     pub async fn send(&self, bytes: Vec<u8>) {

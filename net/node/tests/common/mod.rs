@@ -7,7 +7,7 @@ pub mod raw;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::{FRAME_BYTES_MAX, Limits};
 use flumen_model::node::topic::TopicSettings;
@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub type MemHost = <MemMachine as flumen_io::Machine>::Host;
+pub type MemHost = <MemMachine as flumen_io::Machine>::Backend;
 
 pub const NATIVE: &str = "127.0.0.1:9644";
 
@@ -77,13 +77,13 @@ where
     let handle = Arc::new(Handle::new(cores));
     let mut all: Vec<Main<MemHost>> = mains(&mut machine, cores, config, seen.clone(), handle.clone());
     let eyes = seen.clone();
-    all.push(Box::new(move |host: MemHost| {
+    all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
             while eyes.ready.get().is_none() {
                 assert!(eyes.failed.get().is_none(), "the node failed: {:?}", eyes.failed.get());
-                host.sleep(Duration::from_millis(1)).await;
+                backend.sleep(Duration::from_millis(1)).await;
             }
-            client(host).await;
+            client(backend).await;
             handle.stop();
         })
     }));
@@ -106,8 +106,8 @@ where
 /// Two topics; the records of `orders` are "order 0." and so on, those of `other` alike: one batch and one journal write
 /// each.
 pub fn fill(world: &MemWorld, records: u64) {
-    run_one(world, 1, move |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    run_one(world, 1, move |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let group = asker.create("orders", 1).await[0];
         let other = asker.create("other", 1).await[0];
         for number in 0..records {
@@ -118,34 +118,34 @@ pub fn fill(world: &MemWorld, records: u64) {
 }
 
 /// A client of one connection that asks and waits.
-pub struct Asker<H: Host = MemHost> {
-    stream: H::Stream,
+pub struct Asker<B: IoBackend = MemHost> {
+    stream: B::Stream,
     received: RefCell<BytesMut>,
     next: RefCell<u32>,
     pub pushes: RefCell<Vec<(u32, Bytes)>>,
     pub ended: RefCell<Vec<(u32, Error)>>,
 }
 
-impl<H: Host> Asker<H> {
-    pub async fn connect(host: &H, shard: u16) -> Rc<Asker<H>> {
-        Asker::connect_to(host, NATIVE.parse().unwrap(), shard).await
+impl<B: IoBackend> Asker<B> {
+    pub async fn connect(backend: &B, shard: u16) -> Rc<Asker<B>> {
+        Asker::connect_to(backend, NATIVE.parse().unwrap(), shard).await
     }
 
-    pub async fn connect_to(host: &H, native: SocketAddr, shard: u16) -> Rc<Asker<H>> {
-        Asker::greet(host, native, HelloRequest::new("test", Some(ShardId(shard)))).await
+    pub async fn connect_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<Asker<B>> {
+        Asker::greet(backend, native, HelloRequest::new("test", Some(ShardId(shard)))).await
     }
 
     /// Like [`Asker::connect`], in the newest version of the protocol.
-    pub async fn connect_newest(host: &H, shard: u16) -> Rc<Asker<H>> {
-        Asker::connect_newest_to(host, NATIVE.parse().unwrap(), shard).await
+    pub async fn connect_newest(backend: &B, shard: u16) -> Rc<Asker<B>> {
+        Asker::connect_newest_to(backend, NATIVE.parse().unwrap(), shard).await
     }
 
-    pub async fn connect_newest_to(host: &H, native: SocketAddr, shard: u16) -> Rc<Asker<H>> {
-        Asker::greet(host, native, HelloRequest::following("test", Some(ShardId(shard)))).await
+    pub async fn connect_newest_to(backend: &B, native: SocketAddr, shard: u16) -> Rc<Asker<B>> {
+        Asker::greet(backend, native, HelloRequest::following("test", Some(ShardId(shard)))).await
     }
 
-    async fn greet(host: &H, native: SocketAddr, hello: HelloRequest) -> Rc<Asker<H>> {
-        let stream = host.connect(native).await.unwrap();
+    async fn greet(backend: &B, native: SocketAddr, hello: HelloRequest) -> Rc<Asker<B>> {
+        let stream = backend.connect(native).await.unwrap();
         let asker = Rc::new(Asker {
             stream,
             received: RefCell::default(),

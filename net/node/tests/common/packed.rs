@@ -8,8 +8,8 @@
 mod packed_files;
 
 use bytes::BufMut;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
-use flumen_io::{Access, Buf, Durability, File, Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::ShardId;
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_node::{NodeConfig, open_directory, shard_dir};
@@ -26,17 +26,17 @@ const RUN_BYTES_MAX: usize = 1 << 20;
 /// written yet says nothing, and noise cannot be packed.
 pub fn formatted(config: NodeConfig) -> MemWorld {
     let world = MemWorld::new();
-    let main = move |host: MemHost| async move {
-        let found = open_directory(&host, &config, |_, _| {}).await.unwrap();
+    let main = move |backend: MemBackend| async move {
+        let found = open_directory(&backend, &config, |_, _| {}).await.unwrap();
         for shard in (0..config.shards).map(ShardId) {
             let folder = shard_dir(&config.data, shard).join("journal");
-            for path in host.list_dir(&folder).await.unwrap() {
-                host.remove_file(&path).await.unwrap();
-                let file = host.open(&path, Access::WRITE).await.unwrap();
+            for path in backend.list_dir(&folder).await.unwrap() {
+                backend.remove_file(&path).await.unwrap();
+                let file = backend.open(&path, Access::WRITE).await.unwrap();
                 file.allocate(0, found.superblock.journal_file_bytes).await.unwrap();
                 file.sync_data().await.unwrap();
             }
-            host.sync_dir(&folder).await.unwrap();
+            backend.sync_dir(&folder).await.unwrap();
         }
     };
     MemMachine::new(world.clone(), 1).run(vec![main]).unwrap();
@@ -47,7 +47,7 @@ pub fn formatted(config: NodeConfig) -> MemWorld {
 pub fn unpacked(packed: &[u8], data: &Path) -> MemWorld {
     let world = MemWorld::new();
     let (packed, data) = (packed.to_vec(), data.to_path_buf());
-    let main = |host: MemHost| async move { unpack(&host, &packed, &data).await };
+    let main = |backend: MemBackend| async move { unpack(&backend, &packed, &data).await };
     MemMachine::new(world.clone(), 1).run(vec![main]).unwrap();
     world
 }
@@ -98,19 +98,19 @@ fn runs(bytes: &[u8]) -> Vec<(usize, usize)> {
 }
 
 /// Puts a packed directory on a host's disk, durably.
-pub async fn unpack<H: Host>(host: &H, packed: &[u8], data: &Path) {
+pub async fn unpack<B: IoBackend>(backend: &B, packed: &[u8], data: &Path) {
     let mut folders = BTreeSet::new();
     for file in opened(packed) {
         let path = data.join(&file.path);
         let folder = path.parent().unwrap();
-        host.create_dir_all(folder).await.unwrap();
+        backend.create_dir_all(folder).await.unwrap();
         folders.extend(folder.ancestors().map(Path::to_path_buf));
-        let opened = host.open(&path, Access::WRITE).await.unwrap();
+        let opened = backend.open(&path, Access::WRITE).await.unwrap();
         if file.size > 0 {
             opened.allocate(0, file.size.next_multiple_of(BLOCK_BYTES as u64)).await.unwrap();
         }
         for (position, bytes) in &file.runs {
-            let mut buf = host.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
+            let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
             buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
             opened.write_at(buf, *position, Durability::Volatile).await.0.unwrap();
         }
@@ -118,6 +118,6 @@ pub async fn unpack<H: Host>(host: &H, packed: &[u8], data: &Path) {
         opened.sync_data().await.unwrap();
     }
     for folder in folders {
-        host.sync_dir(&folder).await.unwrap();
+        backend.sync_dir(&folder).await.unwrap();
     }
 }

@@ -4,7 +4,7 @@
 use super::{MemHost, NATIVE};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, ShardId};
 use flumen_wire::*;
@@ -34,24 +34,28 @@ impl Came {
 
 /// A connection without manners.
 pub struct Raw {
-    pub host: MemHost,
-    pub stream: <MemHost as Host>::Stream,
+    pub backend: MemHost,
+    pub stream: <MemHost as IoBackend>::Stream,
     received: RefCell<BytesMut>,
 }
 
 impl Raw {
     /// Connected, nothing said.
-    pub async fn connect(host: &MemHost) -> Raw {
-        Raw::connect_to(host, NATIVE.parse().unwrap()).await.unwrap()
+    pub async fn connect(backend: &MemHost) -> Raw {
+        Raw::connect_to(backend, NATIVE.parse().unwrap()).await.unwrap()
     }
 
-    pub async fn connect_to(host: &MemHost, address: std::net::SocketAddr) -> io::Result<Raw> {
-        Ok(Raw { host: host.clone(), stream: host.connect(address).await?, received: RefCell::default() })
+    pub async fn connect_to(backend: &MemHost, address: std::net::SocketAddr) -> io::Result<Raw> {
+        Ok(Raw {
+            backend: backend.clone(),
+            stream: backend.connect(address).await?,
+            received: RefCell::default(),
+        })
     }
 
     /// Connected and past the handshake.
-    pub async fn greeted(host: &MemHost, shard: u16) -> Raw {
-        let raw = Raw::connect(host).await;
+    pub async fn greeted(backend: &MemHost, shard: u16) -> Raw {
+        let raw = Raw::connect(backend).await;
         raw.send(opening(shard)).await.unwrap();
         let hello = raw.frame().await.unwrap().expect("a hello is answered");
         assert_eq!(hello.refusal(), None);
@@ -64,7 +68,7 @@ impl Raw {
 
     /// Sends as much as goes within a time; true when all of it went. The stream is closed otherwise.
     pub async fn send_within(&self, bytes: Bytes, time: Duration) -> bool {
-        matches!(timeout(&self.host, time, self.send(bytes)).await, Ok(Ok(())))
+        matches!(timeout(&self.backend, time, self.send(bytes)).await, Ok(Ok(())))
     }
 
     /// The next frame, or `None` at the end.
@@ -95,7 +99,7 @@ impl Raw {
     /// Every frame until the end, which must come within a time. A reset is no end: it would take the reason away.
     pub async fn rest(&self, within: Duration) -> Vec<Came> {
         let mut all = Vec::new();
-        let ended = timeout(&self.host, within, async {
+        let ended = timeout(&self.backend, within, async {
             while let Some(came) = self.frame().await.expect("the connection ends, it is not reset") {
                 all.push(came);
             }
@@ -112,7 +116,7 @@ impl Raw {
 
     /// Whether the connection is gone within a time, however it ended.
     pub async fn is_gone(&self, within: Duration) -> bool {
-        let gone = timeout(&self.host, within, async { while let Ok(Some(_)) = self.frame().await {} });
+        let gone = timeout(&self.backend, within, async { while let Ok(Some(_)) = self.frame().await {} });
         gone.await.is_ok()
     }
 }

@@ -53,8 +53,8 @@ impl Fetched {
 
 impl Client {
     /// A connection to a node that has the topic with so many partitions.
-    pub async fn connect(host: &MemHost, partitions: usize) -> Client {
-        let client = KafkaClient::connect(host).await;
+    pub async fn connect(backend: &MemHost, partitions: usize) -> Client {
+        let client = KafkaClient::connect(backend).await;
         assert_eq!(client.partitions(TOPIC).await, partitions);
         Client(client)
     }

@@ -11,8 +11,8 @@ fn of_large_batches_on_several_shards_one_comes_at_a_time_and_all_come() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host, 4).await;
+        |backend| async move {
+            let client = Client::connect(&backend, 4).await;
             for number in 0..4 * EACH {
                 client.produce((number % 4) as i32, &value(30_000)).await;
             }
@@ -38,8 +38,8 @@ fn one_batch_comes_however_large_it_is_and_alone() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host, 4).await;
+        |backend| async move {
+            let client = Client::connect(&backend, 4).await;
             for part in 0..4 {
                 client.produce(part, &value(20_000 + part as usize)).await;
             }
@@ -59,8 +59,8 @@ fn what_an_answer_has_beside_records_counts_too() {
     on_a_node(
         PARTS as u32,
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host, PARTS as usize).await;
+        |backend| async move {
+            let client = Client::connect(&backend, PARTS as usize).await;
             for part in 0..PARTS {
                 for _ in 0..4 {
                     client.produce(part, &value(200)).await;

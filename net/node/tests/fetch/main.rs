@@ -14,7 +14,7 @@ mod waits;
 use client::{Ask, Client};
 use common::kafka::{KAFKA, listening};
 use common::{MemHost, config, run_node};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;

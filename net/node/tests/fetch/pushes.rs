@@ -14,15 +14,15 @@ fn a_subscription_with_credit_for_all_that_it_lacks_still_takes_turns_with_the_o
     let mut config = config(1);
     config.limits.cache_bytes = 32 << 20;
     config.limits.credit_bytes_max = 32 << 20;
-    let client = |host| async move {
-        let asker = Asker::connect(&host, 0).await;
+    let client = |backend| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let groups: Vec<GroupId> = asker.create("orders", SUBSCRIPTIONS as u32).await;
         for _ in 0..EACH {
             for group in &groups {
                 asker.produce(*group, &[&"x".repeat(BATCH)]).await.unwrap();
             }
         }
-        let reader = Asker::connect(&host, 0).await;
+        let reader = Asker::connect(&backend, 0).await;
         let mut requests = BytesMut::new();
         for (handle, &group) in (0..).zip(&groups) {
             let request = SubscribeRequest { group, handle, offset: Offset(0), credit_bytes: 32 << 20 };

@@ -7,20 +7,20 @@ fn a_refusal_comes_at_once_and_whoever_asks_for_the_same_again_does_not_spin() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host, 4).await;
+        |backend| async move {
+            let client = Client::connect(&backend, 4).await;
             let ask = Ask { wait_ms: 500, ..Ask::default() };
             // No such partition, alone and beside one that waits; an offset that is not there yet, and one that never is.
             for (wanted, error) in
                 [(vec![(99, 0)], 3), (vec![(0, 77), (1, 0)], 1), (vec![(0, -5), (1, 0)], 1)]
             {
                 client.fetch(Ask::default(), &[(2, 0)], &[]).await;
-                let (began, mut answers) = (host.now(), 0);
-                while host.now().since(began) < SECOND {
+                let (began, mut answers) = (backend.now(), 0);
+                while backend.now().since(began) < SECOND {
                     let fetched = client.fetch(ask, &wanted, &[]).await;
                     assert!(fetched.parts.iter().any(|part| part.error == error), "{:?}", fetched.parts);
                     answers += 1;
-                    let took = host.now().since(began);
+                    let took = backend.now().since(began);
                     assert!(answers > 1 || took < SECOND / 20, "the first one after {took:?}");
                 }
                 assert!((3..=11).contains(&answers), "{answers} answers in a second for {wanted:?}");
@@ -34,17 +34,17 @@ fn records_come_at_once_beside_a_partition_that_is_refused_again_and_again() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let (reader, writer) = (Client::connect(&host, 4).await, Client::connect(&host, 4).await);
+        |backend| async move {
+            let (reader, writer) = (Client::connect(&backend, 4).await, Client::connect(&backend, 4).await);
             let ask = Ask { wait_ms: 500, ..Ask::default() };
             let wanted = [(0, 77), (1, 0)];
             reader.fetch(ask, &wanted, &[]).await;
             let write = async {
-                host.sleep(SECOND / 50).await;
+                backend.sleep(SECOND / 50).await;
                 writer.produce(1, "now").await;
-                host.now()
+                backend.now()
             };
-            let read = async { (reader.fetch(ask, &wanted, &[]).await, host.now()) };
+            let read = async { (reader.fetch(ask, &wanted, &[]).await, backend.now()) };
             let ((fetched, read), written) = join2(read, write).await;
             assert_eq!(fetched.served(), [(1, 1)]);
             assert!(read.since(written) < SECOND / 50);
@@ -57,12 +57,12 @@ fn users_hear_of_damaged_records_and_read_what_is_before_them() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let client = Client::connect(&host, 4).await;
+        |backend| async move {
+            let client = Client::connect(&backend, 4).await;
             for number in 0..100 {
                 client.produce(1, &format!("order {number}.{}", value(7_000))).await;
             }
-            let world = host.world();
+            let world = backend.world();
             let needle = b"order 20.";
             let place = world.files().into_iter().find_map(|(path, _)| {
                 let bytes = world.read_file(&path).unwrap();

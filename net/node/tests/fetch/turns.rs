@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 /// Reads 12 partitions in one session, and returns how often each brought records in so many answers. Those of the first
 /// shard have small records, those of the second large ones: it serves one at a time.
-async fn served(host: &MemHost, answers: i32, forgets: bool) -> BTreeMap<i32, usize> {
-    let client = Client::connect(host, 12).await;
+async fn served(backend: &MemHost, answers: i32, forgets: bool) -> BTreeMap<i32, usize> {
+    let client = Client::connect(backend, 12).await;
     for _ in 0..30 {
         for part in 0..12 {
             client.produce(part, &value(if part % 2 == 0 { 2_000 } else { 20_000 })).await;
@@ -38,9 +38,9 @@ fn each_partition_of_a_session_has_its_turn_whatever_the_others_have() {
         on_a_node(
             12,
             |_| {},
-            move |host| async move {
+            move |backend| async move {
                 // None is read to its end in so many.
-                let count = served(&host, 14, forgets).await;
+                let count = served(&backend, 14, forgets).await;
                 let least = (0..12).map(|part| count.get(&part).copied().unwrap_or(0)).min();
                 assert!(least >= Some(2), "{count:?} of 14 answers, forgets: {forgets}");
             },
@@ -57,14 +57,14 @@ fn who_reads_many_partitions_from_disk_reads_each_byte_about_once() {
         limits.reply_bytes_per_connection_max = 600_000;
         limits.read_ahead_bytes_max = 512 * 1024;
     };
-    on_a_node(PARTS as u32, limits, |host| async move {
-        let client = Client::connect(&host, PARTS as usize).await;
+    on_a_node(PARTS as u32, limits, |backend| async move {
+        let client = Client::connect(&backend, PARTS as usize).await;
         for _ in 0..BATCHES {
             for part in 0..PARTS {
                 client.produce(part, &value(BATCH)).await;
             }
         }
-        let before = host.world().bytes_read();
+        let before = backend.world().bytes_read();
         let ask = Ask { part_bytes_max: 4 * BATCH as i32 + 1000, ..Ask::default() };
         let mut news: Vec<(i32, i64)> = (0..PARTS).map(|part| (part, 0)).collect();
         let (mut session, mut left) = ((0, 0), PARTS as i64 * BATCHES);
@@ -76,7 +76,7 @@ fn who_reads_many_partitions_from_disk_reads_each_byte_about_once() {
             assert!(!news.is_empty(), "a fetch always makes progress");
         }
         let (read, stored) =
-            (host.world().bytes_read() - before, PARTS as u64 * BATCHES as u64 * BATCH as u64);
+            (backend.world().bytes_read() - before, PARTS as u64 * BATCHES as u64 * BATCH as u64);
         assert!(read < 2 * stored, "{read} bytes were read for {stored}");
     });
 }

@@ -4,20 +4,20 @@ use super::*;
 
 /// How long a fetch took, and what it brought, while another client writes one value a second to each of `writes`.
 async fn fetch_beside(
-    host: &MemHost,
+    backend: &MemHost,
     ask: Ask,
     wanted: &[(i32, i64)],
     writes: &[(i32, usize)],
 ) -> (Duration, client::Fetched) {
-    let (reader, writer) = (Client::connect(host, 4).await, Client::connect(host, 4).await);
-    let began = host.now();
+    let (reader, writer) = (Client::connect(backend, 4).await, Client::connect(backend, 4).await);
+    let began = backend.now();
     let read = async {
         let fetched = reader.fetch(ask, wanted, &[]).await;
-        (host.now().since(began), fetched)
+        (backend.now().since(began), fetched)
     };
     let write = async {
         for &(part, bytes) in writes {
-            host.sleep(SECOND).await;
+            backend.sleep(SECOND).await;
             writer.produce(part, &value(bytes)).await;
         }
     };
@@ -29,10 +29,10 @@ fn what_is_worth_an_answer_counts_over_all_shards() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
+        |backend| async move {
             let ask = Ask { bytes_min: 1_500, wait_ms: 30_000, ..Ask::default() };
             let (took, fetched) =
-                fetch_beside(&host, ask, &[(0, 0), (1, 0)], &[(0, 800), (1, 800), (0, 800)]).await;
+                fetch_beside(&backend, ask, &[(0, 0), (1, 0)], &[(0, 800), (1, 800), (0, 800)]).await;
             assert!((2 * SECOND..3 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(0, 1), (1, 1)]);
         },
@@ -44,19 +44,19 @@ fn a_reader_that_is_behind_waits_for_nobody() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
-            let writer = Client::connect(&host, 4).await;
+        |backend| async move {
+            let writer = Client::connect(&backend, 4).await;
             for _ in 0..10 {
                 writer.produce(0, &value(2_000)).await;
             }
             // More than the partition may bring at once.
             let ask = Ask { bytes_min: 10_000, part_bytes_max: 5_000, wait_ms: 30_000, ..Ask::default() };
-            let (took, fetched) = fetch_beside(&host, ask, &[(0, 0), (1, 0)], &[]).await;
+            let (took, fetched) = fetch_beside(&backend, ask, &[(0, 0), (1, 0)], &[]).await;
             assert!(took < SECOND, "{took:?}");
             assert_eq!(fetched.served(), [(0, 2)]);
             // Its last records are all that there is: they wait for more.
             let (took, fetched) =
-                fetch_beside(&host, Ask { wait_ms: 3_000, ..ask }, &[(0, 8), (1, 0)], &[]).await;
+                fetch_beside(&backend, Ask { wait_ms: 3_000, ..ask }, &[(0, 8), (1, 0)], &[]).await;
             assert!((3 * SECOND..4 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(0, 10)]);
         },
@@ -68,9 +68,9 @@ fn a_partition_that_is_not_there_ends_no_wait() {
     on_a_node(
         4,
         |_| {},
-        |host| async move {
+        |backend| async move {
             let ask = Ask { wait_ms: 10_000, ..Ask::default() };
-            let (took, fetched) = fetch_beside(&host, ask, &[(99, 0), (0, 0), (1, 0)], &[(1, 10)]).await;
+            let (took, fetched) = fetch_beside(&backend, ask, &[(99, 0), (0, 0), (1, 0)], &[(1, 10)]).await;
             assert!((SECOND..2 * SECOND).contains(&took), "{took:?}");
             assert_eq!(fetched.served(), [(1, 1)]);
             assert_eq!(fetched.parts.iter().find(|part| part.number == 99).unwrap().error, 3);

@@ -4,7 +4,7 @@
 use super::DATA;
 use super::common::{MemHost, Seen, config};
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::node::limits::Limits;
 use flumen_node::check::Report;
 use flumen_node::{Handle, NodeConfig, simulated};
@@ -37,10 +37,10 @@ pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
     let told: Arc<Mutex<Option<T>>> = Arc::default();
     let (eyes, stop, tell) = (seen.clone(), handle.clone(), told.clone());
     let mut all = simulated::mains(&mut machine, CORES, config, seen.clone(), handle);
-    all.push(Box::new(move |host: MemHost| {
+    all.push(Box::new(move |backend: MemHost| {
         Box::pin(async move {
-            let native = ready(&host, &eyes).await;
-            let value = client(host, native).await;
+            let native = ready(&backend, &eyes).await;
+            let value = client(backend, native).await;
             *tell.lock().unwrap() = Some(value);
             stop.stop();
         })
@@ -50,12 +50,12 @@ pub fn serve<T: Send + 'static, F: Future<Output = T> + 'static>(
     told.lock().unwrap().take().expect("the client returned")
 }
 
-async fn ready(host: &MemHost, seen: &Seen) -> SocketAddr {
+async fn ready(backend: &MemHost, seen: &Seen) -> SocketAddr {
     loop {
         assert_eq!(seen.failed.get(), None, "the node does not start");
         match seen.ready.get() {
             Some(native) => return *native,
-            None => host.sleep(Duration::from_millis(1)).await,
+            None => backend.sleep(Duration::from_millis(1)).await,
         }
     }
 }

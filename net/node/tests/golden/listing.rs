@@ -4,7 +4,7 @@
 
 use super::common::Asker;
 use bytes::BytesMut;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 use flumen_model::records::{Record, open};
@@ -41,25 +41,25 @@ pub struct Listing {
 }
 
 /// A client with a connection to each shard.
-pub struct Reader<H: Host> {
-    pub control: Rc<Asker<H>>,
-    owners: BTreeMap<ShardId, Rc<Asker<H>>>,
+pub struct Reader<B: IoBackend> {
+    pub control: Rc<Asker<B>>,
+    owners: BTreeMap<ShardId, Rc<Asker<B>>>,
 }
 
-impl<H: Host> Reader<H> {
-    pub async fn connect(host: &H, native: SocketAddr) -> Reader<H> {
-        let control = Asker::connect_to(host, native, 0).await;
+impl<B: IoBackend> Reader<B> {
+    pub async fn connect(backend: &B, native: SocketAddr) -> Reader<B> {
+        let control = Asker::connect_to(backend, native, 0).await;
         let topics = control.ask(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics;
         let mut owners = BTreeMap::from([(ShardId(0), control.clone())]);
         for shard in topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.shard) {
             if let Entry::Vacant(vacant) = owners.entry(shard) {
-                vacant.insert(Asker::connect_to(host, native, shard.0).await);
+                vacant.insert(Asker::connect_to(backend, native, shard.0).await);
             }
         }
         Reader { control, owners }
     }
 
-    pub fn owner(&self, shard: ShardId) -> &Asker<H> {
+    pub fn owner(&self, shard: ShardId) -> &Asker<B> {
         &self.owners[&shard]
     }
 
@@ -190,7 +190,7 @@ fn sum(bytes: Option<&[u8]>) -> String {
 }
 
 /// The answer when an idempotent batch is sent once more, as a client does that saw no ack.
-async fn repeat<H: Host>(owner: &Asker<H>, group: GroupId, batch: &BatchView<'_>) -> Option<String> {
+async fn repeat<B: IoBackend>(owner: &Asker<B>, group: GroupId, batch: &BatchView<'_>) -> Option<String> {
     let producer = batch.producer_id()?;
     let mut bytes = BytesMut::from(batch.bytes());
     // As it was before it was given its place; the checksum does not cover that.

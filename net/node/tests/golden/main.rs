@@ -76,7 +76,7 @@ fn put(golden: &Golden) -> MemWorld {
 }
 
 fn read(world: &MemWorld) -> Listing {
-    serve(world, |host, native| async move { Reader::connect(&host, native).await.listing().await })
+    serve(world, |backend, native| async move { Reader::connect(&backend, native).await.listing().await })
 }
 
 /// What a golden text must be.
@@ -107,8 +107,8 @@ fn opens(golden: &Golden) {
 }
 
 /// Does a little of everything on a node.
-async fn go_on(host: MemHost, native: SocketAddr) {
-    let reader = Reader::connect(&host, native).await;
+async fn go_on(backend: MemHost, native: SocketAddr) {
+    let reader = Reader::connect(&backend, native).await;
     for topic in reader.topics().await {
         for partition in &topic.partitions {
             let owner = reader.owner(partition.shard);

@@ -7,7 +7,7 @@ use super::ground::checked;
 use super::listing::Reader;
 use super::packed::{formatted, pack, unpacked};
 use bytes::Bytes;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
@@ -41,21 +41,21 @@ fn live<F: Future<Output = ()> + 'static>(
     shards: u16,
     life: impl FnOnce(Writer) -> F + Send + 'static,
 ) {
-    let client = |host: MemHost| async move { life(Writer::connect(host).await).await };
+    let client = |backend: MemHost| async move { life(Writer::connect(backend).await).await };
     let seen = run_node(world, 1, 1, config(shards), |machine| machine, client);
     assert_eq!(seen.failed.get(), None);
 }
 
 /// A client that makes topics and writes to them.
 struct Writer {
-    host: MemHost,
+    backend: MemHost,
     reader: Reader<MemHost>,
 }
 
 impl Writer {
-    async fn connect(host: MemHost) -> Writer {
-        let reader = Reader::connect(&host, NATIVE.parse().unwrap()).await;
-        Writer { host, reader }
+    async fn connect(backend: MemHost) -> Writer {
+        let reader = Reader::connect(&backend, NATIVE.parse().unwrap()).await;
+        Writer { backend, reader }
     }
 
     async fn create(&mut self, name: &str, partitions: u32, settings: &[(&str, &str)]) {
@@ -65,7 +65,7 @@ impl Writer {
             .ask(&CreateTopicRequest { name: name.into(), partitions, settings })
             .await
             .unwrap();
-        self.reader = Reader::connect(&self.host, NATIVE.parse().unwrap()).await;
+        self.reader = Reader::connect(&self.backend, NATIVE.parse().unwrap()).await;
     }
 
     async fn delete(&self, name: &str) {
@@ -144,7 +144,7 @@ fn closed() -> MemWorld {
         write_segments(&mut writer).await;
         write_special(&mut writer).await;
         // Retention, spreading and the purge of what was deleted have their turn.
-        writer.host.sleep(20 * SECOND).await;
+        writer.backend.sleep(20 * SECOND).await;
     });
     // A second life: later terms, and something that is in the journal alone.
     live(&world, 2, |writer| async move {
@@ -223,7 +223,7 @@ fn killed() -> MemWorld {
     let empty = pack(&formatted(config(1)), Path::new(DATA));
     for seed in 0.. {
         let world = unpacked(&empty, Path::new(DATA));
-        let client = |host: MemHost| async move { busy(Writer::connect(host).await).await };
+        let client = |backend: MemHost| async move { busy(Writer::connect(backend).await).await };
         let limit = |machine: MemMachine| machine.stop_after_polls(900 + seed % 50 * 30);
         run_node(&world, seed, 1, config(1), limit, client);
         world.crash(seed);
@@ -241,14 +241,14 @@ fn killed() -> MemWorld {
 /// A node that lost its power while the journal referred to batches in a sealed and in an active segment.
 fn referred() -> MemWorld {
     let world = formatted(config(1));
-    let client = |host: MemHost| async move {
-        let mut writer = Writer::connect(host).await;
+    let client = |backend: MemHost| async move {
+        let mut writer = Writer::connect(backend).await;
         writer.create("long", 1, &[FOR_EVER, ("segment.bytes", "524288")]).await;
         for number in 0..20 {
             writer.produce("long", 0, bulky(number, 40_000)).await;
             writer.produce("long", 0, rich(Compression::None, number, 2, None)).await;
         }
-        writer.host.sleep(60 * SECOND).await;
+        writer.backend.sleep(60 * SECOND).await;
     };
     run_node(&world, 1, 1, config(1), |machine| machine.stop_after(3 * SECOND), client);
     world.crash(1);
@@ -288,7 +288,7 @@ fn turned() -> MemWorld {
         writer.commit("reader", &[(group, 5, "before the turn")]).await;
         turn_journal(&writer).await;
         writer.produce("kept", 0, rich(Compression::Gzip, 8, 2, Some((producer, 0, 8)))).await;
-        writer.host.sleep(20 * SECOND).await;
+        writer.backend.sleep(20 * SECOND).await;
     });
     world
 }
@@ -298,7 +298,7 @@ async fn turn_journal(writer: &Writer) {
     let bytes = 1_000_000;
     for number in 0..JOURNAL_BYTES_MIN * 5 / 4 / bytes {
         writer.produce("passing", 0, bulky(number, bytes as usize)).await;
-        writer.host.sleep(SECOND / 4).await;
+        writer.backend.sleep(SECOND / 4).await;
     }
     let status = writer.reader.control.ask(&StatusRequest {}).await.unwrap().json;
     let turns = status.split("\"turns\":").nth(1).unwrap().split([',', '}']).next().unwrap();
@@ -327,7 +327,7 @@ fn damaged() -> MemWorld {
                 writer.produce(name, 0, batch(&[&value])).await;
             }
         }
-        writer.host.sleep(5 * SECOND).await;
+        writer.backend.sleep(5 * SECOND).await;
     });
     rot(&world, "/journal/", "given.up 9.");
     give_up(&world, "given.up");

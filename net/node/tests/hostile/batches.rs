@@ -15,8 +15,8 @@ fn lying(at: usize, bytes: &[u8], good_crc: bool) -> Bytes {
 
 #[test]
 fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
-    attack(6, |host, group| async move {
-        let asker = Asker::connect(&host, 0).await;
+    attack(6, |backend, group| async move {
+        let asker = Asker::connect(&backend, 0).await;
         let honest = batch(&["one", "two", "three"]);
         let longer = (honest.len() as i32 - 12 + 1).to_be_bytes();
         let two: Bytes = [&honest[..], &honest[..]].concat().into();
@@ -82,8 +82,8 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
 
 #[test]
 fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
-    attack(8, |host, _| async move {
-        let asker = Asker::connect(&host, 0).await;
+    attack(8, |backend, _| async move {
+        let asker = Asker::connect(&backend, 0).await;
         for group in [0, 1, 2, 15, 9_999, u64::MAX].map(GroupId) {
             let refused = [
                 asker.produce(group, &["mine"]).await.map(|_| ()),
@@ -123,8 +123,8 @@ fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
 
 #[test]
 fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
-    attack(9, |host, group| async move {
-        let asker = Asker::connect(&host, 0).await;
+    attack(9, |backend, group| async move {
+        let asker = Asker::connect(&backend, 0).await;
         asker.produce(group, &["a"]).await.unwrap();
         let subscribe = |handle, offset, credit_bytes| SubscribeRequest {
             group,
@@ -158,8 +158,8 @@ fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
 
 #[test]
 fn fetches_at_the_edges_are_answered_within_their_bounds() {
-    attack(10, |host, group| async move {
-        let asker = Asker::connect(&host, 0).await;
+    attack(10, |backend, group| async move {
+        let asker = Asker::connect(&backend, 0).await;
         asker.produce(group, &["a"]).await.unwrap();
         asker.produce(group, &["b"]).await.unwrap();
         let fetch = |offset, bytes_max, wait_ms, bytes_min| FetchRequest {
@@ -174,12 +174,12 @@ fn fetches_at_the_edges_are_answered_within_their_bounds() {
         for offset in [3, u64::MAX] {
             assert_eq!(asker.ask(&fetch(offset, 1, 0, 0)).await.unwrap_err().code, Code::OffsetOutOfRange);
         }
-        let before = host.now();
+        let before = backend.now();
         assert!(asker.ask(&fetch(2, u32::MAX, u32::MAX, u32::MAX)).await.unwrap().batches.is_empty());
-        assert!(host.now().since(before) <= 61 * SECOND, "no wait is longer than a minute");
+        assert!(backend.now().since(before) <= 61 * SECOND, "no wait is longer than a minute");
         // Enough is never more than what the fetch may bring.
         let waited = asker.ask(&fetch(0, 1, u32::MAX, u32::MAX)).await.unwrap();
         assert_eq!(values_of(&waited.batches).len(), 1);
-        assert!(host.now().since(before) <= 62 * SECOND);
+        assert!(backend.now().since(before) <= 62 * SECOND);
     });
 }

@@ -70,8 +70,9 @@ async fn kafka(client: &KafkaClient, batch: &Bytes) -> i16 {
 
 #[test]
 fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
-    attack_with(with_kafka(), 30, |host, group| async move {
-        let (client, kafka_client) = (Asker::connect(&host, 0).await, KafkaClient::connect(&host).await);
+    attack_with(with_kafka(), 30, |backend, group| async move {
+        let (client, kafka_client) =
+            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         for (index, codec) in CODECS.into_iter().enumerate() {
             let payload = payload(codec, 1_000);
             for broken in [wrap(codec, 1, b"not compressed at all"), wrap(codec, 2_000_000_000, &payload)] {
@@ -92,8 +93,9 @@ fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
 
 #[test]
 fn transactional_and_control_batches_are_refused_on_both_protocols() {
-    attack_with(with_kafka(), 31, |host, group| async move {
-        let (client, kafka_client) = (Asker::connect(&host, 0).await, KafkaClient::connect(&host).await);
+    attack_with(with_kafka(), 31, |backend, group| async move {
+        let (client, kafka_client) =
+            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let mut builder = BatchBuilder::new(1_000, Compression::None).unwrap();
         builder.append(UnixMillis(1_000), None, Some(b"value"), &[]).unwrap();
         builder.set_sequence(Sequence { producer_id: ProducerId(0), producer_epoch: 0, base_sequence: 0 });
@@ -113,8 +115,9 @@ fn transactional_and_control_batches_are_refused_on_both_protocols() {
 
 #[test]
 fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
-    attack_with(with_kafka(), 32, |host, group| async move {
-        let (client, kafka_client) = (Asker::connect(&host, 0).await, KafkaClient::connect(&host).await);
+    attack_with(with_kafka(), 32, |backend, group| async move {
+        let (client, kafka_client) =
+            (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let set = async |value: &str| {
             let settings = vec![(SETTING.into(), value.into())];
             client.ask(&AlterTopicRequest { name: "orders".into(), settings }).await.unwrap();
@@ -135,12 +138,12 @@ fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
 
 #[test]
 fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
-    attack(33, |host, group| async move {
+    attack(33, |backend, group| async move {
         let has_bit = async || {
-            let (superblock, _) = Superblock::read(&host, &config(1).data).await.unwrap().unwrap();
+            let (superblock, _) = Superblock::read(&backend, &config(1).data).await.unwrap().unwrap();
             superblock.has(Feature::CompressionValidation)
         };
-        let client = Asker::connect(&host, 0).await;
+        let client = Asker::connect(&backend, 0).await;
         let valid = wrap(Compression::Lz4, 1, &payload(Compression::Lz4, 1_000));
         assert_eq!(native(&client, group, &valid).await, Ok(0));
         assert!(!has_bit().await);
@@ -152,14 +155,14 @@ fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
 
 #[test]
 fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
-    attack(34, |host, group| async move {
-        let client = Asker::connect(&host, 0).await;
+    attack(34, |backend, group| async move {
+        let client = Asker::connect(&backend, 0).await;
         // Takes several time slices, so it has to get past the bombs.
         let ordinary = wrap(Compression::Zstd, 1, &payload(Compression::Zstd, 2 << 20));
         let bomb = bomb(160);
         let mut senders = Vec::new();
         for count in [1, 2] {
-            let sender = Raw::greeted(&host, 0).await;
+            let sender = Raw::greeted(&backend, 0).await;
             let batches = [wrap(Compression::Zstd, count, &bomb), batch(&["behind"])];
             let frames =
                 batches.map(|batch| request(0, &ProduceRequest { group, acks: Acks::Quorum, batch }));
@@ -182,7 +185,7 @@ fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
 fn many_large_batches_at_once_are_validated_in_the_memory_of_a_few() {
     let mut config = config(1);
     config.limits.uncommitted_bytes_per_group_max = 16 << 20;
-    attack_with(config, 35, |host, group| async move {
+    attack_with(config, 35, |backend, group| async move {
         // One raw snappy block, which is decoded as a whole: a literal up to the value's first byte, then copies of 64 bytes.
         let literal = [record_prefix(3 << 20), vec![0]].concat();
         let header = [unsigned_varint(literal.len() + (3 << 20)), vec![(literal.len() as u8 - 1) << 2]];
@@ -191,12 +194,12 @@ fn many_large_batches_at_once_are_validated_in_the_memory_of_a_few() {
         let frame = request(0, &ProduceRequest { group, acks: Acks::Quorum, batch });
         let mut senders = Vec::new();
         for _ in 0..20 {
-            senders.push(Raw::greeted(&host, 0).await);
+            senders.push(Raw::greeted(&backend, 0).await);
         }
         let before = live::live_bytes();
         let sending = senders.into_iter().map(|sender| {
             let frame = frame.clone();
-            host.spawn(async move {
+            backend.spawn(async move {
                 sender.send(frame).await.unwrap();
                 assert_eq!(sender.frame().await.unwrap().unwrap().refusal(), None);
             })

@@ -17,7 +17,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use common::raw::*;
 use common::*;
 use flumen_io::mem::MemWorld;
-use flumen_io::{Host, Stream};
+use flumen_io::{IoBackend, Stream};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
 use flumen_model::{Code, GroupId, Offset, UnixMillis};
@@ -57,8 +57,8 @@ fn attack_with<F: Future<Output = ()> + 'static>(
         1,
         config,
         |machine| machine.poll_budget(POLLS_MAX),
-        |host| async move {
-            let bystander = Asker::connect(&host, 0).await;
+        |backend| async move {
+            let bystander = Asker::connect(&backend, 0).await;
             for name in ["orders", "witness", "bystander"] {
                 let settings = vec![("retention.ms".to_string(), "-1".to_string())];
                 bystander
@@ -68,26 +68,26 @@ fn attack_with<F: Future<Output = ()> + 'static>(
             }
             let group = bystander.groups("orders").await[0];
             let over = Rc::new(Cell::new(false));
-            let beside = host.spawn(stand_by(host.clone(), bystander, over.clone()));
-            attack(host.clone(), group).await;
+            let beside = backend.spawn(stand_by(backend.clone(), bystander, over.clone()));
+            attack(backend.clone(), group).await;
             over.set(true);
             beside.await;
-            full_service(&Asker::connect(&host, 0).await).await;
+            full_service(&Asker::connect(&backend, 0).await).await;
         },
     );
     assert_eq!(seen.failed.get(), None, "the node lives");
 }
 
 /// Appends once a second and is acked in time, until it is over.
-async fn stand_by(host: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
+async fn stand_by(backend: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
     let group = asker.groups("bystander").await[0];
     let mut next = 0;
     while !over.get() {
-        let began = host.now();
+        let began = backend.now();
         assert_eq!(asker.produce(group, &["still here"]).await, Ok(Offset(next)));
-        assert!(host.now().since(began) < SECOND, "the bystander waited {:?}", host.now().since(began));
+        assert!(backend.now().since(began) < SECOND, "the bystander waited {:?}", backend.now().since(began));
         next += 1;
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
     }
     assert_eq!(asker.read_all(group, 0).await.unwrap().len() as u64, next);
 }
@@ -112,9 +112,9 @@ async fn full_service(asker: &Rc<Asker>) {
 }
 
 /// The bytes that the node holds for strangers settle at what they were.
-async fn settles(host: &MemHost, before: isize, slack: isize) {
+async fn settles(backend: &MemHost, before: isize, slack: isize) {
     for _ in 0..120 {
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
         if live::live_bytes() - before <= slack {
             return;
         }
@@ -212,15 +212,15 @@ fn random_frames_on_one_connection_never_harm_another() {
     let seeds = std::env::var("FLUMEN_HOSTILE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
     for seed in 0..seeds {
         println!("seed {seed}");
-        attack(1000 + seed, move |host, group| async move {
+        attack(1000 + seed, move |backend, group| async move {
             let mut chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
-            let witness = Asker::connect(&host, 0).await;
+            let witness = Asker::connect(&backend, 0).await;
             let own = witness.create("own", 1).await[0];
             let before = live::live_bytes();
             for round in 0..25_u64 {
-                let mut raw = Raw::connect(&host).await;
+                let mut raw = Raw::connect(&backend).await;
                 if chance.below(10) > 0 {
-                    raw = Raw::greeted(&host, 0).await;
+                    raw = Raw::greeted(&backend, 0).await;
                 }
                 let mut all = BytesMut::new();
                 for _ in 0..chance.below(40) {
@@ -231,7 +231,7 @@ fn random_frames_on_one_connection_never_harm_another() {
                 assert_eq!(witness.produce(own, &[&value]).await, Ok(Offset(round)), "seed {seed}");
                 if sent && chance.below(2) == 0 {
                     // Some stay and read what they are told.
-                    let _ = flumen_io::local::timeout(&host, SECOND, async {
+                    let _ = flumen_io::local::timeout(&backend, SECOND, async {
                         while let Ok(Some(_)) = raw.frame().await {}
                     })
                     .await;

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn who_is_no_flumen_client_is_told_so_and_the_connection_ends() {
-    attack(1, |host, _| async move {
+    attack(1, |backend, _| async move {
         let hello = opening(0);
         let changed = |at: usize, byte: u8| {
             let mut bytes = hello.to_vec();
@@ -25,7 +25,7 @@ fn who_is_no_flumen_client_is_told_so_and_the_connection_ends() {
             (changed(24, 9), Code::Unsupported, "version"),
         ];
         for (bytes, code, says) in cases {
-            let raw = Raw::connect(&host).await;
+            let raw = Raw::connect(&backend).await;
             raw.send(bytes).await.unwrap();
             let word = raw.last_word(5 * SECOND).await;
             assert_eq!(word.code, code, "{word}");
@@ -36,22 +36,22 @@ fn who_is_no_flumen_client_is_told_so_and_the_connection_ends() {
 
 #[test]
 fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
-    attack(2, |host, _| async move {
+    attack(2, |backend, _| async move {
         let hello = opening(0);
         for sent in [0, 1, 7, 8, 20, hello.len() - 1] {
-            let raw = Raw::connect(&host).await;
+            let raw = Raw::connect(&backend).await;
             if sent > 0 {
                 raw.send(hello.slice(..sent)).await.unwrap();
             }
             let word = raw.last_word(2 * SECOND).await;
             assert_eq!(word.code, Code::Timeout, "{word}");
             // A byte now and then is no excuse.
-            let slow = Raw::connect(&host).await;
+            let slow = Raw::connect(&backend).await;
             for byte in hello.iter().take(20) {
                 if slow.send(Bytes::copy_from_slice(&[*byte])).await.is_err() {
                     break;
                 }
-                host.sleep(SECOND / 4).await;
+                backend.sleep(SECOND / 4).await;
             }
             assert!(slow.is_gone(2 * SECOND).await);
         }
@@ -60,7 +60,7 @@ fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
 
 #[test]
 fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
-    attack(3, |host, group| async move {
+    attack(3, |backend, group| async move {
         let ping = FrameKind::Ping.number();
         let produce = FrameKind::Produce.number();
         let cold_max = COLD_REQUEST_BYTES_MAX as u32;
@@ -83,7 +83,7 @@ fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
         ];
         for (mut bytes, code, says) in cases {
             bytes.resize(bytes.len().max(64), 0);
-            let raw = Raw::greeted(&host, 0).await;
+            let raw = Raw::greeted(&backend, 0).await;
             // What was asked properly before is answered first.
             let good = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&["good"]) };
             raw.send([&request(1, &good)[..], &bytes].concat()).await.unwrap();
@@ -97,8 +97,8 @@ fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
 
 #[test]
 fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
-    attack(4, |host, _| async move {
-        let raw = Raw::greeted(&host, 0).await;
+    attack(4, |backend, _| async move {
+        let raw = Raw::greeted(&backend, 0).await;
         for kind in 1..=0x14_u16 {
             if kind == FrameKind::Credit.number() {
                 continue;
@@ -120,24 +120,24 @@ fn a_request_that_is_malformed_is_refused_and_its_connection_goes_on() {
 
 #[test]
 fn half_a_frame_and_then_silence_costs_little_and_ends_at_the_idle_limit() {
-    attack(5, |host, _| async move {
+    attack(5, |backend, _| async move {
         let before = live::live_bytes();
         let mut raws = Vec::new();
         for sent in [1, 15, 16, 17, 4000, 4000, 4000, 4000, 4000, 4000] {
-            let raw = Raw::greeted(&host, 0).await;
+            let raw = Raw::greeted(&backend, 0).await;
             let mut bytes = header(FRAME_BYTES_MAX as u32, FrameKind::Produce.number(), 1, 0, 0);
             bytes.resize(4096, 0);
             bytes.truncate(sent);
             raw.send(bytes).await.unwrap();
             raws.push(raw);
         }
-        host.sleep(SECOND).await;
+        backend.sleep(SECOND).await;
         let each = (live::live_bytes() - before) / raws.len() as isize;
         assert!(each < 300 * 1024, "{each} bytes for a frame that never comes");
         for raw in &raws {
             assert!(raw.is_gone(35 * SECOND).await, "a silent connection is closed");
         }
         drop(raws);
-        settles(&host, before, 512 * 1024).await;
+        settles(&backend, before, 512 * 1024).await;
     });
 }

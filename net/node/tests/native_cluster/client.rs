@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use flumen_client::core::moment::Moment;
 use flumen_client::core::session::{Engine, SocketId};
 use flumen_io::local::{Notify, select2};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::node::limits::FRAME_BYTES_MAX;
 use flumen_model::{Code, Error, UnixMillis};
 use flumen_wire::{FrameKind, Next, PREFACE, frame};
@@ -15,7 +15,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-type MemStream = <MemHost as Host>::Stream;
+type MemStream = <MemHost as IoBackend>::Stream;
 
 struct Wire {
     address: String,
@@ -25,7 +25,7 @@ struct Wire {
 
 /// A client's core with its sockets. Everything happens in the one task that keeps its time, but reads and writes.
 pub struct Client<E> {
-    host: MemHost,
+    backend: MemHost,
     engine: RefCell<E>,
     wires: RefCell<BTreeMap<SocketId, Rc<Wire>>>,
     /// Requests for routes so far.
@@ -39,26 +39,26 @@ fn gone() -> Error {
 }
 
 impl<E: Engine> Client<E> {
-    pub fn start(host: &MemHost, servers: &str, mut engine: E) -> Rc<Client<E>> {
+    pub fn start(backend: &MemHost, servers: &str, mut engine: E) -> Rc<Client<E>> {
         engine.session().set_servers(&servers.parse().unwrap());
         let client = Rc::new(Client {
-            host: host.clone(),
+            backend: backend.clone(),
             engine: RefCell::new(engine),
             wires: RefCell::default(),
             asked: Cell::new(0),
             wake: Notify::new(),
         });
-        drop(host.spawn(client.clone().keep()));
+        drop(backend.spawn(client.clone().keep()));
         client
     }
 
     fn now(&self) -> Moment {
-        Moment(Duration::from_nanos(self.host.now().0))
+        Moment(Duration::from_nanos(self.backend.now().0))
     }
 
     /// The time of day: what is older than a topic keeps is deleted.
     pub fn time(&self) -> UnixMillis {
-        UnixMillis(self.host.wall_ms())
+        UnixMillis(self.backend.wall_ms())
     }
 
     /// Does something to the core; what follows from it is done at once.
@@ -80,7 +80,7 @@ impl<E: Engine> Client<E> {
 
     /// Lets a moment pass, in which something may change.
     pub async fn news(&self) {
-        self.host.sleep(Duration::from_millis(1)).await;
+        self.backend.sleep(Duration::from_millis(1)).await;
     }
 
     async fn keep(self: Rc<Self>) {
@@ -88,7 +88,7 @@ impl<E: Engine> Client<E> {
             self.go_on();
             let deadline = self.engine.borrow().deadline(self.now());
             let wait = deadline.map_or(Duration::from_secs(60), |at| self.now().until(at));
-            select2(self.host.sleep(wait.max(Duration::from_millis(1))), self.wake.notified()).await;
+            select2(self.backend.sleep(wait.max(Duration::from_millis(1))), self.wake.notified()).await;
         }
     }
 
@@ -103,13 +103,13 @@ impl<E: Engine> Client<E> {
         }
         while let Some((socket, _)) = engine.session().next_connect(now) {
             let address = engine.session().address(socket).expect("the core knows where to go");
-            drop(self.host.spawn(self.clone().connection(socket, address.to_string())));
+            drop(self.backend.spawn(self.clone().connection(socket, address.to_string())));
         }
         self.wires.borrow().values().for_each(|wire| wire.queued.notify_one());
     }
 
     async fn connection(self: Rc<Self>, socket: SocketId, address: String) {
-        let Ok(stream) = self.host.connect(address.parse().unwrap()).await else {
+        let Ok(stream) = self.backend.connect(address.parse().unwrap()).await else {
             return self.act(|engine, now| engine.session().lost(socket, gone(), now));
         };
         if !self.act(|engine, now| engine.session().connected(socket, now)) {
@@ -117,7 +117,7 @@ impl<E: Engine> Client<E> {
         }
         let wire = Rc::new(Wire { address, stream, queued: Notify::new() });
         self.wires.borrow_mut().insert(socket, wire.clone());
-        drop(self.host.spawn(self.clone().write(socket, wire.clone())));
+        drop(self.backend.spawn(self.clone().write(socket, wire.clone())));
         let mut buf = BytesMut::new();
         loop {
             buf.clear();

@@ -6,7 +6,7 @@ use crate::insist;
 use crate::nodes::{on_three, on_three_told};
 use flumen_client::core::subscriber::SubscriberEngine;
 use flumen_client::{Settings, Start, SubscriberSettings};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Offset;
 use flumen_wire::{CreateTopicRequest, SubscribeRequest, TrimRequest};
 use std::time::Duration;
@@ -18,23 +18,23 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 fn a_new_leader_has_the_records_right_behind_its_election_and_is_not_asked_for_again_and_again() {
     for seed in 0..2 {
         on_three(seed, |nodes| async move {
-            let host = nodes.host.clone();
+            let backend = nodes.backend.clone();
             nodes.connect(0, 0).await.create("t", 1).await;
             let old = nodes.leader().await;
             let others: Vec<usize> = (0..3).filter(|node| *node != old).collect();
-            let writer = Writer::start(&host, &nodes.native(others[0]).to_string(), 1);
-            let reader = Reader::start(&host, &nodes.native(others[1]).to_string());
+            let writer = Writer::start(&backend, &nodes.native(others[0]).to_string(), 1);
+            let reader = Reader::start(&backend, &nodes.native(others[1]).to_string());
             writer.send(20);
-            writer.settle(&host).await;
-            reader.has_all(&host, &writer).await;
+            writer.settle(&backend).await;
+            reader.has_all(&backend, &writer).await;
             assert!(writer.client.talks_to(nodes.native(old)), "records go straight to their leader");
             let asked = writer.client.asked();
             nodes.kill(old);
             writer.send(20);
             nodes.leader_of(&others).await;
-            let waited = writer.settle(&host).await;
+            let waited = writer.settle(&backend).await;
             assert!(waited < AT_ONCE, "{waited:?} behind the election");
-            reader.has_all(&host, &writer).await;
+            reader.has_all(&backend, &writer).await;
             let asked = writer.client.asked() - asked;
             assert!(asked <= 12, "{asked} questions in some two seconds");
         });
@@ -44,16 +44,16 @@ fn a_new_leader_has_the_records_right_behind_its_election_and_is_not_asked_for_a
 #[test]
 fn what_is_for_hidden_leaders_goes_through_the_node_that_can_be_reached() {
     on_three_told(5, Some("10.0.0.66"), |nodes| async move {
-        let host = nodes.host.clone();
+        let backend = nodes.backend.clone();
         nodes.connect(0, 0).await.create("t", 3).await;
-        let writer = Writer::start(&host, &nodes.native(1).to_string(), 3);
-        let reader = Reader::start(&host, &nodes.native(2).to_string());
+        let writer = Writer::start(&backend, &nodes.native(1).to_string(), 3);
+        let reader = Reader::start(&backend, &nodes.native(2).to_string());
         writer.send(30);
-        writer.settle(&host).await;
+        writer.settle(&backend).await;
         writer.send(30);
-        let waited = writer.settle(&host).await;
+        let waited = writer.settle(&backend).await;
         assert!(waited < AT_ONCE, "the way is known: {waited:?}");
-        reader.has_all(&host, &writer).await;
+        reader.has_all(&backend, &writer).await;
     });
 }
 
@@ -62,7 +62,7 @@ fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
     // A node that passes the subscription on learns of the gap when its fetch times out.
     for (hidden, seconds) in [(None, 1), (Some("10.0.0.66"), 12)] {
         on_three_told(3, hidden, move |nodes| async move {
-            let host = nodes.host.clone();
+            let backend = nodes.backend.clone();
             let settings = vec![("queue".to_owned(), "true".to_owned())];
             let create = CreateTopicRequest { name: "t".into(), partitions: 1, settings };
             insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
@@ -75,9 +75,9 @@ fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
 
             let settings = SubscriberSettings { start: Start::Offset(Offset(1)), ..Default::default() };
             let engine = SubscriberEngine::new(Settings::default(), settings).unwrap();
-            let client = Client::start(&host, &nodes.native((leader + 1) % 3).to_string(), engine);
+            let client = Client::start(&backend, &nodes.native((leader + 1) % 3).to_string(), engine);
             client.act(|engine, _| engine.add_topic("t"));
-            host.sleep(Duration::from_secs(seconds)).await;
+            backend.sleep(Duration::from_secs(seconds)).await;
             assert!(client.act(|engine, now| engine.next_read(now)).is_none());
             assert_eq!(client.act(|engine, _| engine.positions())[0].2, Offset(3));
             assert_eq!(client.act(|engine, _| engine.take_gaps())[0].2, Offset(1)..Offset(3));

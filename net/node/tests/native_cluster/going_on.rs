@@ -6,7 +6,7 @@ use crate::nodes::{Nodes, on_three};
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::{ProducerSettings, Settings, SubscriberSettings};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::PartitionNumber;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,11 +27,11 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn start(host: &MemHost, servers: &str, partitions: u64) -> Writer {
+    pub fn start(backend: &MemHost, servers: &str, partitions: u64) -> Writer {
         // A record each, so that there are always several on their way.
         let settings = ProducerSettings { batch_bytes: 1, ..ProducerSettings::default() };
         let engine = ProducerEngine::new(Settings::default(), settings).unwrap();
-        let client = Client::start(host, servers, engine);
+        let client = Client::start(backend, servers, engine);
         Writer { client, partitions, next: Cell::new(0), acked: RefCell::default() }
     }
 
@@ -62,14 +62,14 @@ impl Writer {
     }
 
     /// Waits until everything is acked, and tells how long that took.
-    pub async fn settle(&self, host: &MemHost) -> Duration {
-        let began = host.now();
+    pub async fn settle(&self, backend: &MemHost) -> Duration {
+        let began = backend.now();
         while self.look() < self.next.get() as usize {
-            let waited = host.now().since(began);
+            let waited = backend.now().since(began);
             assert!(waited < PATIENCE, "{} of {} after {waited:?}", self.look(), self.next.get());
             self.client.news().await;
         }
-        host.now().since(began)
+        backend.now().since(began)
     }
 }
 
@@ -80,9 +80,9 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn start(host: &MemHost, servers: &str) -> Reader {
+    pub fn start(backend: &MemHost, servers: &str) -> Reader {
         let engine = SubscriberEngine::new(Settings::default(), SubscriberSettings::default()).unwrap();
-        let client = Client::start(host, servers, engine);
+        let client = Client::start(backend, servers, engine);
         client.act(|engine, _| engine.add_topic("t"));
         Reader { client, got: RefCell::default() }
     }
@@ -100,10 +100,10 @@ impl Reader {
     }
 
     /// Waits until all that was written is read: each record once, in order, where its ack says.
-    pub async fn has_all(&self, host: &MemHost, writer: &Writer) {
-        let began = host.now();
+    pub async fn has_all(&self, backend: &MemHost, writer: &Writer) {
+        let began = backend.now();
         while self.look() < writer.next.get() as usize {
-            assert!(host.now().since(began) < PATIENCE, "{} of {} came", self.look(), writer.next.get());
+            assert!(backend.now().since(began) < PATIENCE, "{} of {} came", self.look(), writer.next.get());
             self.client.news().await;
         }
         let got = self.got.borrow();
@@ -123,20 +123,20 @@ pub fn list(nodes: &Nodes) -> String {
 fn producers_and_subscribers_go_on_when_the_node_dies_that_they_talk_to() {
     for seed in 0..2 {
         on_three(seed, move |nodes| async move {
-            let host = nodes.host.clone();
+            let backend = nodes.backend.clone();
             nodes.connect(0, 0).await.create("t", 3).await;
-            let writer = Writer::start(&host, &list(&nodes), 3);
-            let reader = Reader::start(&host, &list(&nodes));
+            let writer = Writer::start(&backend, &list(&nodes), 3);
+            let reader = Reader::start(&backend, &list(&nodes));
             writer.send(100);
-            writer.settle(&host).await;
+            writer.settle(&backend).await;
             // Each of them in turn, so that whoever is asked, or leads, is one of them.
             for node in 0..3 {
                 writer.send(50);
-                host.sleep(Duration::from_micros(300 * seed)).await;
+                backend.sleep(Duration::from_micros(300 * seed)).await;
                 nodes.kill(node);
                 writer.send(50);
-                writer.settle(&host).await;
-                reader.has_all(&host, &writer).await;
+                writer.settle(&backend).await;
+                reader.has_all(&backend, &writer).await;
                 nodes.restart(node).await;
             }
         });
@@ -147,25 +147,25 @@ fn producers_and_subscribers_go_on_when_the_node_dies_that_they_talk_to() {
 fn clients_of_a_leader_that_is_cut_off_from_its_peers_resume_within_ten_seconds() {
     for seed in 0..2 {
         on_three(seed, |nodes| async move {
-            let host = nodes.host.clone();
+            let backend = nodes.backend.clone();
             nodes.connect(0, 0).await.create("t", 1).await;
             let leader = nodes.leader().await;
             let address = nodes.native(leader).to_string();
-            let (running, reader) = (Writer::start(&host, &address, 1), Reader::start(&host, &address));
+            let (running, reader) = (Writer::start(&backend, &address, 1), Reader::start(&backend, &address));
             running.send(10);
-            running.settle(&host).await;
-            reader.has_all(&host, &running).await;
+            running.settle(&backend).await;
+            reader.has_all(&backend, &running).await;
             nodes.cut_off(leader, Duration::from_secs(60));
-            let began = host.now();
+            let began = backend.now();
             running.send(10);
-            running.settle(&host).await;
-            reader.has_all(&host, &running).await;
-            assert!(host.now().since(began) < Duration::from_secs(10));
+            running.settle(&backend).await;
+            reader.has_all(&backend, &running).await;
+            assert!(backend.now().since(began) < Duration::from_secs(10));
 
             // This producer still needs its id, from a controller that its only node cannot reach.
-            let new = Writer::start(&host, &address, 1);
+            let new = Writer::start(&backend, &address, 1);
             new.send(1);
-            new.settle(&host).await;
+            new.settle(&backend).await;
         });
     }
 }

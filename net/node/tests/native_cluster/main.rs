@@ -12,7 +12,7 @@ mod workers;
 
 use bytes::{Bytes, BytesMut};
 use common::{Asker, values_of};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::{Code, GroupId, Kind, Offset, Result, UnixMillis};
@@ -28,13 +28,13 @@ const CREDIT: u32 = 2_000;
 
 /// Asks until the answer is no passing error.
 async fn insist<R: Request + std::fmt::Debug>(nodes: &Nodes, asker: &Asker, request: &R) -> Result<R::Reply> {
-    let until = nodes.host.now().plus(PATIENCE);
+    let until = nodes.backend.now().plus(PATIENCE);
     loop {
-        let asked = timeout(&nodes.host, PATIENCE, asker.ask(request)).await;
+        let asked = timeout(&nodes.backend, PATIENCE, asker.ask(request)).await;
         match asked.unwrap_or_else(|_| panic!("every request is answered: {request:?}")) {
             Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
-                assert!(nodes.host.now() < until, "still after {PATIENCE:?}: {error}");
-                nodes.host.sleep(Duration::from_millis(20)).await;
+                assert!(nodes.backend.now() < until, "still after {PATIENCE:?}: {error}");
+                nodes.backend.sleep(Duration::from_millis(20)).await;
             }
             answer => return answer,
         }
@@ -85,7 +85,7 @@ async fn subscribe(nodes: &Rc<Nodes>, node: usize) -> Got {
     asker.ask(&request).await.unwrap();
     let got = Got::default();
     let all = got.clone();
-    drop(nodes.host.spawn(async move {
+    drop(nodes.backend.spawn(async move {
         loop {
             let mut used = 0;
             for (_, body) in asker.take_pushes().await {

@@ -1,7 +1,7 @@
 //! Three simulated machines with a node on each, as a client of the native protocol meets them.
 
 use crate::common::{Asker, MemHost, Seen, config};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
 use flumen_model::{GroupId, NodeId};
 use flumen_node::simulated::mains;
@@ -30,7 +30,7 @@ impl Names for Numbers {
 
 /// Nodes count from 0.
 pub struct Nodes {
-    pub host: MemHost,
+    pub backend: MemHost,
     pub cluster: MemCluster,
     machines: [ClusterMachine; 3],
     /// The host under which all nodes say that clients reach them, if that is not where they listen.
@@ -52,9 +52,9 @@ pub fn on_three_told<F: Future<Output = ()> + 'static>(
     let cluster = MemCluster::new();
     let machines = [1, 2, 3].map(|id| cluster.machine(&format!("node {id}"), [10, 0, 0, id].into()));
     let shared = cluster.clone();
-    let script = move |host: MemHost| async move {
+    let script = move |backend: MemHost| async move {
         let lives = RefCell::default();
-        let nodes = Rc::new(Nodes { host, cluster: shared, machines, told, lives });
+        let nodes = Rc::new(Nodes { backend, cluster: shared, machines, told, lives });
         let born = (0..3).map(|node| nodes.begin(node)).collect();
         nodes.lives.replace(born);
         nodes.wait_ready().await;
@@ -115,9 +115,9 @@ impl Nodes {
         for other in (0..3).filter(|other| *other != node) {
             self.cluster.set_links(&self.machines[node], &self.machines[other], Link::CUT);
         }
-        let (host, cluster) = (self.host.clone(), self.cluster.clone());
-        drop(self.host.spawn(async move {
-            host.sleep(time).await;
+        let (backend, cluster) = (self.backend.clone(), self.cluster.clone());
+        drop(self.backend.spawn(async move {
+            backend.sleep(time).await;
             cluster.heal_links();
         }));
     }
@@ -135,7 +135,7 @@ impl Nodes {
 
     /// A connection to a shard of a node.
     pub async fn connect(&self, node: usize, shard: u16) -> Rc<Asker> {
-        Asker::connect_to(&self.host, self.native(node), shard).await
+        Asker::connect_to(&self.backend, self.native(node), shard).await
     }
 
     /// A connection to where a node says that it has the only partition of a topic.
@@ -162,7 +162,7 @@ impl Nodes {
                     }
                 }
             }
-            self.host.sleep(Duration::from_millis(5)).await;
+            self.backend.sleep(Duration::from_millis(5)).await;
         }
     }
 }

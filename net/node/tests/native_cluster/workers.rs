@@ -3,7 +3,7 @@
 use crate::common::{Asker, values_of};
 use crate::insist;
 use crate::nodes::{Nodes, on_three};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::{Code, GroupId, Offset};
 use flumen_wire::{
     Acks, CreateTopicRequest, MetadataRequest, ProduceRequest, SettleRequest, Settlement, TakeRequest,
@@ -18,7 +18,7 @@ async fn leader(nodes: &Nodes, alive: &[usize]) -> (usize, Rc<Asker>, GroupId) {
     let first = nodes.connect(node, 0).await;
     let told = first.ask(&MetadataRequest { topics: vec!["jobs".into()] }).await.unwrap();
     let partition = &told.topics[0].partitions[0];
-    let asker = Asker::connect_newest_to(&nodes.host, nodes.native(node), partition.shard.0).await;
+    let asker = Asker::connect_newest_to(&nodes.backend, nodes.native(node), partition.shard.0).await;
     (node, asker, partition.group)
 }
 
@@ -67,7 +67,7 @@ fn what_was_accepted_never_comes_again_and_what_was_lent_does_when_a_leader_dies
             insist(&nodes, &asker, &accept(0, 6)).await.unwrap();
             // On an old disk it learns what was done without it, be it by the log or by a checkpoint.
             nodes.restart(dies).await;
-            nodes.host.sleep(Duration::from_secs(15)).await;
+            nodes.backend.sleep(Duration::from_secs(15)).await;
             let (_, asker, _) = leader(&nodes, &[0, 1, 2]).await;
             assert!(insist(&nodes, &asker, &take(group, 9)).await.unwrap().lent.is_empty());
         });
@@ -85,7 +85,7 @@ fn dead_letters_are_replicated_on_full_disks_until_half_of_the_free_space_is_use
         insist(&nodes, &asker, &produce).await.unwrap();
         for (offset, free) in [(0, 1 << 20), (1, 1 << 18)] {
             (0..3).for_each(|node| nodes.world(node).set_free_space(Some(free)));
-            nodes.host.sleep(Duration::from_secs(10)).await;
+            nodes.backend.sleep(Duration::from_secs(10)).await;
             // A client of the first protocol version is served by any node.
             let (any, _) = nodes.home(0, "jobs").await;
             assert_eq!(any.ask(&produce).await.unwrap_err().code, Code::DiskFull);
@@ -93,12 +93,12 @@ fn dead_letters_are_replicated_on_full_disks_until_half_of_the_free_space_is_use
             let settlements = vec![Settlement { first, end, verdict: Verdict::Reject }];
             let reject = SettleRequest { group, worker: 1, settlements };
             for (node, shard) in (0..3).flat_map(|node| [(node, 0), (node, 1)]) {
-                let asker = Asker::connect_newest_to(&nodes.host, nodes.native(node), shard).await;
+                let asker = Asker::connect_newest_to(&nodes.backend, nodes.native(node), shard).await;
                 if asker.ask(&take(group, 1)).await.is_ok() {
                     asker.ask(&reject).await.unwrap();
                 }
             }
-            nodes.host.sleep(Duration::from_secs(10)).await;
+            nodes.backend.sleep(Duration::from_secs(10)).await;
             let (asker, letters) = nodes.home(0, "dlq.jobs").await;
             assert_eq!(asker.read_all(letters, 0).await.unwrap(), [(0, "a".to_owned())]);
         }
@@ -117,7 +117,7 @@ fn a_leader_whose_clock_is_ahead_does_not_postpone_a_retry_for_its_successor() {
         let produce = ProduceRequest { group, acks: Acks::Quorum, batch: crate::common::batch(&["job"]) };
         insist(&nodes, &asker, &produce).await.unwrap();
         nodes.world(ahead).set_wall_clock(8 * 86_400_000, 0);
-        nodes.host.sleep(Duration::from_secs(6)).await;
+        nodes.backend.sleep(Duration::from_secs(6)).await;
         insist(&nodes, &asker, &take(group, 1)).await.unwrap();
         let settlements =
             vec![Settlement { first: Offset(0), end: Offset(1), verdict: Verdict::Release(Some(500)) }];

@@ -2,7 +2,7 @@
 
 use crate::common::kafka::name;
 use crate::rig::*;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::Api;
@@ -113,13 +113,13 @@ fn a_waiting_member_gets_a_record_of_any_core_at_once_and_no_full_partition_star
         rig.create(4, &[]).await;
         let mut member = rig.member("crew").await;
         for partition in 0..4 {
-            let began = rig.host.now();
+            let began = rig.backend.now();
             let later = async {
                 rig.sleep_ms(500).await;
                 rig.produce(partition, 1).await;
             };
             assert_eq!(join2(member.take(9, 5_000), later).await.0, [(partition, 0, 0, 1)]);
-            assert!(rig.host.now().since(began).as_millis() < 600);
+            assert!(rig.backend.now().since(began).as_millis() < 600);
         }
         for turn in 0..16 {
             rig.produce(turn % 4, 1).await;
@@ -176,14 +176,14 @@ fn a_topic_that_becomes_a_queue_loses_nothing_that_was_passed_by_and_one_that_is
 fn a_delayed_record_comes_when_its_time_is_there_or_the_delay_is_taken_away() {
     on_a_node(|rig| async move {
         rig.create(2, &[QUEUE[0], ("queue.delay.ms", "3000")]).await;
-        let (mut member, began) = (rig.member(TOPIC).await, rig.host.now());
+        let (mut member, began) = (rig.member(TOPIC).await, rig.backend.now());
         for _ in 0..3 {
             rig.produce(0, 2).await;
             rig.sleep_ms(500).await;
         }
         for (first, due_ms) in [(0, 2_999), (2, 3_499)] {
             assert_eq!(member.take(9, 9_000).await, [(0, first, first + 1, 1)]);
-            assert!((due_ms..due_ms + 100).contains(&rig.host.now().since(began).as_millis()));
+            assert!((due_ms..due_ms + 100).contains(&rig.backend.now().since(began).as_millis()));
         }
         rig.set_topic(("queue.delay.ms", "0")).await;
         assert_eq!(member.take(9, 0).await, [(0, 4, 5, 1)]);
@@ -201,7 +201,7 @@ fn what_is_rejected_while_a_group_begins_anew_as_an_owner_is_not_deleted_without
             assert_eq!(one.take(9, 0).await, [(0, 0, 0, 1)]);
             rig.set_topic(QUEUE[0]).await;
             let reject = async {
-                rig.host.sleep(Duration::from_micros(late_us)).await;
+                rig.backend.sleep(Duration::from_micros(late_us)).await;
                 one.say(0, 0, &[REJECT]).await
             };
             assert_eq!(join2(other.take(9, 0), reject).await.0, [(0, 0, 0, 1)], "{late_us} µs");
@@ -220,7 +220,7 @@ fn a_partition_that_is_added_later_is_read_from_its_start_even_after_a_restart()
     });
     in_world(&world, |rig| async move {
         let grow = flumen_wire::GrowTopicRequest { name: TOPIC.to_owned(), partitions: 2 };
-        crate::common::Asker::connect_newest(&rig.host, 0).await.ask(&grow).await.unwrap();
+        crate::common::Asker::connect_newest(&rig.backend, 0).await.ask(&grow).await.unwrap();
         rig.produce(1, 3).await;
         assert_eq!(rig.member("audit").await.take(9, 100).await, [(1, 0, 2, 1)]);
         assert_eq!(rig.member("new").await.take(9, 100).await, [], "a new group starts at the end");

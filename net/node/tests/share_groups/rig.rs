@@ -2,7 +2,7 @@
 
 use crate::common::kafka::{KAFKA, KafkaClient, listening, name, produce_of, text};
 use crate::common::{Asker, MemHost, config, run_node};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_kafka::Api;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -30,8 +30,9 @@ pub(crate) fn in_world<F: Future<Output = ()> + 'static>(
     test: impl FnOnce(Rig) -> F + Send + 'static,
 ) {
     let config = NodeConfig { kafka: Some(listening(KAFKA.parse().unwrap(), 1)), ..config(2) };
-    let client =
-        |host: MemHost| async move { test(Rig { admin: KafkaClient::connect(&host).await, host }).await };
+    let client = |backend: MemHost| async move {
+        test(Rig { admin: KafkaClient::connect(&backend).await, backend }).await
+    };
     assert_eq!(run_node(world, 1, 2, config, |machine| machine, client).failed.get(), None);
 }
 
@@ -40,7 +41,7 @@ pub(crate) fn on_a_node<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rig)
 }
 
 pub(crate) struct Rig {
-    pub(crate) host: MemHost,
+    pub(crate) backend: MemHost,
     pub(crate) admin: KafkaClient,
 }
 
@@ -48,14 +49,14 @@ impl Rig {
     pub(crate) async fn create(&self, partitions: u32, settings: &[(&str, &str)]) {
         let settings = settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let create = CreateTopicRequest { name: TOPIC.to_owned(), partitions, settings };
-        Asker::connect(&self.host, 0).await.ask(&create).await.unwrap();
+        Asker::connect(&self.backend, 0).await.ask(&create).await.unwrap();
     }
 
     /// One batch of so many records.
     pub(crate) async fn produce(&self, partition: i32, records: usize) {
         let mut batch = BatchBuilder::new(1 << 20, Compression::None).unwrap();
         (0..records).for_each(|_| {
-            _ = batch.append(UnixMillis(self.host.wall_ms()), None, Some(b"job"), &[]).unwrap()
+            _ = batch.append(UnixMillis(self.backend.wall_ms()), None, Some(b"job"), &[]).unwrap()
         });
         let answer: ProduceResponse =
             self.admin.ask_in(Api::Produce, 12, &produce_of(TOPIC, partition, -1, batch.finish())).await;
@@ -81,7 +82,7 @@ impl Rig {
     }
 
     pub(crate) async fn sleep_ms(&self, ms: u64) {
-        self.host.sleep(Duration::from_millis(ms)).await;
+        self.backend.sleep(Duration::from_millis(ms)).await;
     }
 
     /// Of the first partition, when it has had time to move.
@@ -97,9 +98,9 @@ impl Rig {
     pub(crate) async fn member(&self, group: &str) -> Member {
         let topic = self.admin.topic(TOPIC).await.topics.remove(0);
         Member {
-            client: KafkaClient::connect(&self.host).await,
+            client: KafkaClient::connect(&self.backend).await,
             group: group.to_owned(),
-            id: self.host.entropy().to_string(),
+            id: self.backend.entropy().to_string(),
             topic: TopicId(topic.topic_id),
             partitions: topic.partitions.len() as i32,
             epoch: 0,

@@ -78,7 +78,11 @@ fn a_member_of_a_deleted_queue_settles_nothing_in_the_one_that_takes_its_name_an
         let mut member = rig.member(TOPIC).await;
         let epoch = member.beat(0).await.member_epoch;
         member.take(9, 0).await;
-        Asker::connect(&rig.host, 0).await.ask(&DeleteTopicRequest { name: TOPIC.to_owned() }).await.unwrap();
+        Asker::connect(&rig.backend, 0)
+            .await
+            .ask(&DeleteTopicRequest { name: TOPIC.to_owned() })
+            .await
+            .unwrap();
         rig.create(1, &QUEUE).await;
         rig.produce(0, 1).await;
         assert_eq!(member.say(0, 0, &[ACCEPT]).await, codes::UNKNOWN_TOPIC_ID);

@@ -8,15 +8,15 @@ const DAY_MS: i64 = 86_400_000;
 /// Longer than a retention pass or a retry.
 const LATER: Duration = Duration::from_secs(20);
 
-async fn create_dead_letter_topic(host: &MemHost, settings: &[(&str, &str)]) {
+async fn create_dead_letter_topic(backend: &MemHost, settings: &[(&str, &str)]) {
     let create = CreateTopicRequest { name: "dlq.jobs".to_owned(), partitions: 1, settings: pairs(settings) };
-    Asker::connect(host, 0).await.ask(&create).await.unwrap();
+    Asker::connect(backend, 0).await.ask(&create).await.unwrap();
 }
 
 /// The timestamp and the value's length of each dead letter.
-async fn letters(host: &MemHost) -> Vec<(i64, usize)> {
-    let (group, shard) = place(&*Asker::connect(host, 0).await, "dlq.jobs").await;
-    let (asker, mut found, mut scratch) = (Asker::connect(host, shard).await, Vec::new(), Vec::new());
+async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
+    let (group, shard) = place(&*Asker::connect(backend, 0).await, "dlq.jobs").await;
+    let (asker, mut found, mut scratch) = (Asker::connect(backend, shard).await, Vec::new(), Vec::new());
     loop {
         let offset = Offset(found.len() as u64);
         let fetch = FetchRequest { group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
@@ -43,106 +43,106 @@ fn a_topic_that_a_client_created_keeps_old_and_large_dead_letters_indefinitely()
         2,
         small_batches,
         |machine| machine,
-        |host| async move {
-            let queue = queue(&host, &[], 0).await;
-            create_dead_letter_topic(&host, &[]).await;
-            let (old, worker) = (host.wall_ms() - 8 * DAY_MS, Worker::new(&host, queue, 1).await);
+        |backend| async move {
+            let queue = queue(&backend, &[], 0).await;
+            create_dead_letter_topic(&backend, &[]).await;
+            let (old, worker) = (backend.wall_ms() - 8 * DAY_MS, Worker::new(&backend, queue, 1).await);
             let large = vec![7; 4000];
             for value in [b"old", &large[..]] {
-                produce_at(&host, queue, old, Compression::None, &[value]).await.unwrap();
+                produce_at(&backend, queue, old, Compression::None, &[value]).await.unwrap();
                 reject_next(&worker, 1).await;
-                host.sleep(LATER).await;
+                backend.sleep(LATER).await;
             }
-            assert_eq!(letters(&host).await, [(old, 3), (old, large.len())]);
+            assert_eq!(letters(&backend).await, [(old, 3), (old, large.len())]);
         },
     );
     world.set_wall_clock(30 * DAY_MS, 0);
-    on_a_node(&world, |host| async move {
-        host.sleep(LATER).await;
-        assert_eq!(letters(&host).await.len(), 2);
+    on_a_node(&world, |backend| async move {
+        backend.sleep(LATER).await;
+        assert_eq!(letters(&backend).await.len(), 2);
     });
 }
 
 #[test]
 fn limits_that_an_operator_set_on_the_dead_letter_topic_count_from_the_rejection() {
     for setting in ["retention.ms", "message.timestamp.before.max.ms"] {
-        on_a_node(&MemWorld::new(), move |host| async move {
-            let queue = queue(&host, &[], 0).await;
-            create_dead_letter_topic(&host, &[(setting, "86400000")]).await;
-            let now = host.wall_ms();
-            produce_at(&host, queue, now - 8 * DAY_MS, Compression::None, &[b"old"]).await.unwrap();
-            reject_next(&Worker::new(&host, queue, 1).await, 1).await;
-            host.sleep(LATER).await;
-            assert!(matches!(letters(&host).await[..], [(time, 3)] if time >= now), "{setting}");
+        on_a_node(&MemWorld::new(), move |backend| async move {
+            let queue = queue(&backend, &[], 0).await;
+            create_dead_letter_topic(&backend, &[(setting, "86400000")]).await;
+            let now = backend.wall_ms();
+            produce_at(&backend, queue, now - 8 * DAY_MS, Compression::None, &[b"old"]).await.unwrap();
+            reject_next(&Worker::new(&backend, queue, 1).await, 1).await;
+            backend.sleep(LATER).await;
+            assert!(matches!(letters(&backend).await[..], [(time, 3)] if time >= now), "{setting}");
         });
     }
 }
 
 #[test]
 fn a_node_whose_clock_is_behind_does_not_backdate_a_dead_letter() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[("message.timestamp.after.max.ms", "9000000000")], 0).await;
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[("message.timestamp.after.max.ms", "9000000000")], 0).await;
         let settings = [("retention.ms", "86400000"), ("message.timestamp.after.max.ms", "9000000000")];
-        create_dead_letter_topic(&host, &settings).await;
-        let true_time = host.wall_ms() + 8 * DAY_MS;
-        produce_at(&host, queue, true_time, Compression::None, &[b"job"]).await.unwrap();
-        reject_next(&Worker::new(&host, queue, 1).await, 1).await;
-        host.sleep(Duration::from_secs(2)).await;
-        assert_eq!(letters(&host).await, [(true_time, 3)]);
+        create_dead_letter_topic(&backend, &settings).await;
+        let true_time = backend.wall_ms() + 8 * DAY_MS;
+        produce_at(&backend, queue, true_time, Compression::None, &[b"job"]).await.unwrap();
+        reject_next(&Worker::new(&backend, queue, 1).await, 1).await;
+        backend.sleep(Duration::from_secs(2)).await;
+        assert_eq!(letters(&backend).await, [(true_time, 3)]);
     });
 }
 
 #[test]
 fn a_job_that_only_fits_compressed_gets_a_compressed_dead_letter() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[], 0).await;
-        let worker = Worker::new(&host, queue, 1).await;
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[], 0).await;
+        let worker = Worker::new(&backend, queue, 1).await;
         for bytes in [5 << 20, 17 << 20] {
-            produce_at(&host, queue, 1000, Compression::Zstd, &[&vec![7; bytes]]).await.unwrap();
+            produce_at(&backend, queue, 1000, Compression::Zstd, &[&vec![7; bytes]]).await.unwrap();
             reject_next(&worker, 1).await;
         }
-        host.sleep(Duration::from_secs(3)).await;
-        assert_eq!(letters(&host).await, [(1000, 5 << 20), (1000, 17 << 20)]);
-        assert_eq!(stats(&host, queue.0).await.first, Offset(2));
+        backend.sleep(Duration::from_secs(3)).await;
+        assert_eq!(letters(&backend).await, [(1000, 5 << 20), (1000, 17 << 20)]);
+        assert_eq!(stats(&backend, queue.0).await.first, Offset(2));
     });
 }
 
 #[test]
 fn a_refused_dead_letter_stays_in_the_queue_and_blocks_neither_jobs_nor_other_dead_letters() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[], 0).await;
-        create_dead_letter_topic(&host, &[("max.message.bytes", "1024")]).await;
-        produce_at(&host, queue, 1000, Compression::None, &[&[7; 2000], b"small"]).await.unwrap();
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[], 0).await;
+        create_dead_letter_topic(&backend, &[("max.message.bytes", "1024")]).await;
+        produce_at(&backend, queue, 1000, Compression::None, &[&[7; 2000], b"small"]).await.unwrap();
         for _ in 0..3 {
             let jobs = vec![&b"job"[..]; SHARE_WINDOW_RECORDS as usize / 2];
-            produce_at(&host, queue, 1000, Compression::None, &jobs).await.unwrap();
+            produce_at(&backend, queue, 1000, Compression::None, &jobs).await.unwrap();
         }
-        let worker = Worker::new(&host, queue, 1).await;
+        let worker = Worker::new(&backend, queue, 1).await;
         reject_next(&worker, 2).await;
         while let Some(lent) = worker.take(5000, 1000).await.lent.pop() {
             worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
         }
-        let waiting = stats(&host, queue.0).await;
+        let waiting = stats(&backend, queue.0).await;
         assert_eq!((waiting.ready, waiting.dead, waiting.first), (0, 1, Offset(0)));
-        assert_eq!(letters(&host).await, [(1000, 5)]);
+        assert_eq!(letters(&backend).await, [(1000, 5)]);
 
         let raise = AlterTopicRequest {
             name: "dlq.jobs".to_owned(),
             settings: pairs(&[("max.message.bytes", "4096")]),
         };
-        Asker::connect(&host, 0).await.ask(&raise).await.unwrap();
-        host.sleep(LATER).await;
-        assert_eq!(letters(&host).await, [(1000, 5), (1000, 2000)]);
-        assert_eq!(left(&host, queue).await, [0; 0]);
+        Asker::connect(&backend, 0).await.ask(&raise).await.unwrap();
+        backend.sleep(LATER).await;
+        assert_eq!(letters(&backend).await, [(1000, 5), (1000, 2000)]);
+        assert_eq!(left(&backend, queue).await, [0; 0]);
     });
 }
 
 #[test]
 fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() {
     let world = MemWorld::new();
-    on_a_node(&world, |host| async move {
-        queue(&host, &[], 0).await;
-        host.sleep(Duration::from_secs(2)).await;
+    on_a_node(&world, |backend| async move {
+        queue(&backend, &[], 0).await;
+        backend.sleep(Duration::from_secs(2)).await;
     });
     let used: u64 = world.files().iter().map(|(_, bytes)| bytes).sum();
     // Much more than a segment preallocates, as in production.
@@ -155,21 +155,21 @@ fn a_disk_that_a_backlog_has_filled_drains_although_the_first_job_is_rejected() 
         2,
         config,
         |machine| machine,
-        |host| async move {
-            let queue = place(&*Asker::connect(&host, 0).await, "jobs").await;
+        |backend| async move {
+            let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
             let value = vec![7; 64 * 1024];
-            let produce = async || produce_at(&host, queue, 1000, Compression::None, &[&value]).await;
+            let produce = async || produce_at(&backend, queue, 1000, Compression::None, &[&value]).await;
             while produce().await.is_ok() {
-                host.sleep(Duration::from_millis(200)).await;
+                backend.sleep(Duration::from_millis(200)).await;
             }
-            let worker = Worker::new(&host, queue, 1).await;
+            let worker = Worker::new(&backend, queue, 1).await;
             reject_next(&worker, 1).await;
             while let Some(lent) = worker.take(100, 1000).await.lent.pop() {
                 worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
             }
-            host.sleep(Duration::from_secs(8)).await;
+            backend.sleep(Duration::from_secs(8)).await;
             assert_eq!(produce().await, Ok(()));
-            assert_eq!(letters(&host).await, [(1000, value.len())]);
+            assert_eq!(letters(&backend).await, [(1000, value.len())]);
         },
     );
 }

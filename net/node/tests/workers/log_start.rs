@@ -4,8 +4,8 @@ use super::*;
 use flumen_io::mem::MemMachine;
 use flumen_node::simulated::accept_loss;
 
-async fn trim(host: &MemHost, (group, shard): (GroupId, u16), before: u64) {
-    Asker::connect(host, shard)
+async fn trim(backend: &MemHost, (group, shard): (GroupId, u16), before: u64) {
+    Asker::connect(backend, shard)
         .await
         .ask(&TrimRequest { group, before_offset: Offset(before) })
         .await
@@ -14,35 +14,35 @@ async fn trim(host: &MemHost, (group, shard): (GroupId, u16), before: u64) {
 
 #[test]
 fn acquired_and_released_records_can_be_deleted_without_disturbing_their_worker() {
-    on_a_node(&MemWorld::new(), |host| async move {
-        let queue = queue(&host, &[], 5).await;
-        let worker = Worker::new(&host, queue, 1).await;
+    on_a_node(&MemWorld::new(), |backend| async move {
+        let queue = queue(&backend, &[], 5).await;
+        let worker = Worker::new(&backend, queue, 1).await;
         assert_eq!(worker.take(4, 0).await.lent[0].end, Offset(4));
         worker.say(0, 1, Verdict::Release(Some(60_000))).await.unwrap();
-        trim(&host, queue, 4).await;
-        let counts = stats(&host, queue.0).await;
+        trim(&backend, queue, 4).await;
+        let counts = stats(&backend, queue.0).await;
         assert_eq!((counts.ready, counts.lent, counts.waiting), (1, 0, 0));
         for (offset, verdict) in [(1, Verdict::Renew), (2, Verdict::Reject), (3, Verdict::Accept)] {
             worker.say(offset, offset + 1, verdict).await.unwrap();
         }
         assert_eq!((worker.one(0).await, worker.one(40_000).await), (Some((4, 1)), Some((4, 2))));
-        assert_eq!(stats(&host, queue.0).await.dead, 0);
+        assert_eq!(stats(&backend, queue.0).await.dead, 0);
     });
 }
 
 #[test]
 fn a_delay_still_applies_when_the_log_start_moves_into_its_batch() {
     let world = MemWorld::new();
-    on_a_node(&world, |host| async move {
-        let queue = queue(&host, &[("queue.delay.ms", "30000")], 0).await;
-        produce_at(&host, queue, host.wall_ms(), Compression::None, &[b"0", b"1"]).await.unwrap();
-        assert_eq!(Worker::new(&host, queue, 1).await.one(0).await, None);
-        trim(&host, queue, 1).await;
-        host.sleep(Duration::from_secs(6)).await;
+    on_a_node(&world, |backend| async move {
+        let queue = queue(&backend, &[("queue.delay.ms", "30000")], 0).await;
+        produce_at(&backend, queue, backend.wall_ms(), Compression::None, &[b"0", b"1"]).await.unwrap();
+        assert_eq!(Worker::new(&backend, queue, 1).await.one(0).await, None);
+        trim(&backend, queue, 1).await;
+        backend.sleep(Duration::from_secs(6)).await;
     });
-    on_a_node(&world, |host| async move {
-        let queue = place(&*Asker::connect(&host, 0).await, "jobs").await;
-        let worker = Worker::new(&host, queue, 1).await;
+    on_a_node(&world, |backend| async move {
+        let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
+        let worker = Worker::new(&backend, queue, 1).await;
         assert_eq!((worker.one(0).await, worker.one(40_000).await), (None, Some((1, 1))));
     });
 }
@@ -50,12 +50,12 @@ fn a_delay_still_applies_when_the_log_start_moves_into_its_batch() {
 #[test]
 fn only_unfinished_records_count_towards_the_size_limit() {
     for (jobs, job_bytes) in [(10, 1000), (100, 5000)] {
-        on_a_node(&MemWorld::new(), move |host| async move {
-            let queue = queue(&host, &[("retention.bytes", &(jobs * job_bytes).to_string())], 0).await;
-            let (value, worker) = (vec![7; job_bytes as usize], Worker::new(&host, queue, 1).await);
+        on_a_node(&MemWorld::new(), move |backend| async move {
+            let queue = queue(&backend, &[("retention.bytes", &(jobs * job_bytes).to_string())], 0).await;
+            let (value, worker) = (vec![7; job_bytes as usize], Worker::new(&backend, queue, 1).await);
             let fill = async || {
                 let mut count = 0;
-                while produce_at(&host, queue, 1000, Compression::None, &[&value]).await.is_ok() {
+                while produce_at(&backend, queue, 1000, Compression::None, &[&value]).await.is_ok() {
                     count += 1;
                 }
                 count
@@ -66,7 +66,7 @@ fn only_unfinished_records_count_towards_the_size_limit() {
                     let lent = worker.take(1, 0).await.lent.remove(0);
                     worker.say(lent.first.0, lent.end.0, Verdict::Accept).await.unwrap();
                 }
-                host.sleep(Duration::from_secs(1)).await;
+                backend.sleep(Duration::from_secs(1)).await;
                 assert_eq!(fill().await, done, "jobs of {job_bytes} bytes");
             }
         });
@@ -77,14 +77,14 @@ fn only_unfinished_records_count_towards_the_size_limit() {
 fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
     for lost in [0, 5, 9] {
         let world = MemWorld::new();
-        on_a_node(&world, |host| async move {
-            let queue = queue(&host, &[], 0).await;
-            let asker = Asker::connect(&host, queue.1).await;
+        on_a_node(&world, |backend| async move {
+            let queue = queue(&backend, &[], 0).await;
+            let asker = Asker::connect(&backend, queue.1).await;
             for number in 0..10 {
                 asker.produce(queue.0, &[&format!("job {number}.")]).await.unwrap();
             }
             // Corruption in the journal's last write would pass for a torn write.
-            Worker::new(&host, queue, 1).await.take(1, 0).await;
+            Worker::new(&backend, queue, 1).await.take(1, 0).await;
         });
         let needle = format!("job {lost}.");
         for (path, _) in world.files() {
@@ -97,9 +97,9 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
         let machine = MemMachine::new(world.clone(), 2);
         accept_loss(machine, "/data".into(), config(2).limits, "jobs".into(), PartitionNumber(0)).unwrap();
 
-        on_a_node(&world, move |host| async move {
-            let queue = place(&*Asker::connect(&host, 0).await, "jobs").await;
-            let (worker, mut done) = (Worker::new(&host, queue, 1).await, Vec::new());
+        on_a_node(&world, move |backend| async move {
+            let queue = place(&*Asker::connect(&backend, 0).await, "jobs").await;
+            let (worker, mut done) = (Worker::new(&backend, queue, 1).await, Vec::new());
             loop {
                 let taken = worker.take(4, 100).await;
                 if taken.lent.is_empty() {
@@ -115,7 +115,7 @@ fn after_a_repair_workers_get_every_remaining_record_and_no_lost_offset() {
                 done.extend(offsets);
             }
             assert_eq!(done, Vec::from_iter((0..10).filter(|offset| *offset != lost)));
-            let empty = stats(&host, queue.0).await;
+            let empty = stats(&backend, queue.0).await;
             assert_eq!((empty.first, empty.ready), (empty.end, 0));
         });
     }

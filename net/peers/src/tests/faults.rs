@@ -8,37 +8,37 @@ use flumen_model::node::limits::PEER_QUEUE_BYTES_MAX;
 const ALWAYS: Chance = Chance { per_million: 1_000_000, most: None };
 
 /// Only connections to this node's port are hit.
-fn harm(host: &MemHost, to: &Node<MemHost>, set: impl FnOnce(&mut NetFaults)) {
+fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
     (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.door.address().port()]);
     set(&mut faults.net);
-    host.world().set_faults(faults);
+    backend.world().set_faults(faults);
 }
 
-fn heal(host: &MemHost) {
-    host.world().set_faults(Faults::default());
+fn heal(backend: &MemBackend) {
+    backend.world().set_faults(Faults::default());
 }
 
 #[test]
 fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
     for seed in 0..20 {
-        run(seed, |host| async move {
-            let nodes = cluster(&host, 2).await;
+        run(seed, |backend| async move {
+            let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&host, two, |net| net.reset = Chance::per_million(30_000));
+            harm(&backend, two, |net| net.reset = Chance::per_million(30_000));
             let mut sent = 0;
             for _ in 0..400 {
                 for _ in 0..3 {
                     sent += 1;
                     one.send(two, [append(sent, Bytes::from(vec![sent as u8; 30_000]))]);
                 }
-                host.sleep(Duration::from_millis(10)).await;
+                backend.sleep(Duration::from_millis(10)).await;
             }
-            heal(&host);
-            host.sleep(Duration::from_secs(2)).await;
+            heal(&backend);
+            backend.sleep(Duration::from_secs(2)).await;
             sent += 1;
             one.send(two, [append(sent, Bytes::from_static(b"the last"))]);
-            until(&host, "the link is back", || two.ears.indexes().last() == Some(&sent)).await;
+            until(&backend, "the link is back", || two.ears.indexes().last() == Some(&sent)).await;
             let heard = two.ears.indexes();
             assert!(heard.is_sorted_by(|one, next| one < next), "each once, in order");
             assert!(
@@ -55,29 +55,29 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
 
 /// Cuts the link, waits until it is noticed, heals, and waits until it speaks again.
 fn cut_and_heal(seed: u64, set: impl Fn(&mut NetFaults) + Send + 'static) {
-    run(seed, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(seed, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&host, "they speak", || two.ears.heard.borrow().len() == 1).await;
-        harm(&host, two, set);
-        let start = host.now();
-        until(&host, "silence is noticed", || {
+        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
+        harm(&backend, two, set);
+        let start = backend.now();
+        until(&backend, "silence is noticed", || {
             one.send(two, [heartbeat(2)]);
             one.ears.cuts.get() > 0
         })
         .await;
-        assert!(host.now().since(start) < Duration::from_secs(6), "{:?}", host.now().since(start));
+        assert!(backend.now().since(start) < Duration::from_secs(6), "{:?}", backend.now().since(start));
         // However long it takes, a node that is back is not waited for.
-        host.sleep(Duration::from_secs(600)).await;
-        heal(&host);
-        let (start, before) = (host.now(), two.ears.heard.borrow().len());
-        until(&host, "it speaks again", || {
+        backend.sleep(Duration::from_secs(600)).await;
+        heal(&backend);
+        let (start, before) = (backend.now(), two.ears.heard.borrow().len());
+        until(&backend, "it speaks again", || {
             one.send(two, [heartbeat(3)]);
             two.ears.heard.borrow()[before..].iter().any(|(_, message)| message.from() == ReplicaId(3))
         })
         .await;
-        assert!(host.now().since(start) < Duration::from_secs(10), "{:?}", host.now().since(start));
+        assert!(backend.now().since(start) < Duration::from_secs(10), "{:?}", backend.now().since(start));
     });
 }
 
@@ -103,15 +103,15 @@ fn refused_and_lost_connects_are_tried_again_for_ever() {
 
 #[test]
 fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
-    run(6, |host| async move {
-        let nodes = cluster(&host, 3).await;
+    run(6, |backend| async move {
+        let nodes = cluster(&backend, 3).await;
         let [one, stuck, good] = &nodes[..] else { panic!("three") };
         [stuck, good].into_iter().for_each(|node| one.send(node, [heartbeat(1)]));
-        until(&host, "they speak", || {
+        until(&backend, "they speak", || {
             !stuck.ears.heard.borrow().is_empty() && !good.ears.heard.borrow().is_empty()
         })
         .await;
-        harm(&host, stuck, |net| net.black_hole = ALWAYS);
+        harm(&backend, stuck, |net| net.black_hole = ALWAYS);
         // Each piece is kept here too, so that whoever else holds it shows.
         let mut pieces = Vec::new();
         for index in 1..=200 {
@@ -120,7 +120,7 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
             one.send(stuck, [message]);
             pieces.push(piece);
             one.send(good, [heartbeat(index)]);
-            host.sleep(Duration::from_millis(5)).await;
+            backend.sleep(Duration::from_millis(5)).await;
             let held = pieces.iter().filter(|piece| !piece.is_unique()).count();
             assert!(held << 20 <= PEER_QUEUE_BYTES_MAX + (2 << 20), "{held} MiB wait");
         }
@@ -129,6 +129,6 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
             one.ears.lost.borrow().contains(&(GROUP, ReplicaId(u64::MAX), false)),
             "what is lost is told"
         );
-        until(&host, "the queue is given up", || pieces.iter().all(Bytes::is_unique)).await;
+        until(&backend, "the queue is given up", || pieces.iter().all(Bytes::is_unique)).await;
     });
 }

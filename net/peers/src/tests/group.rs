@@ -42,7 +42,7 @@ impl Replica {
         }
     }
 
-    fn turn(&self, links: &Rc<Links<MemHost>>) {
+    fn turn(&self, links: &Rc<Links<MemBackend>>) {
         let mut driver = self.driver.borrow_mut();
         self.cut.borrow_mut().drain(..).for_each(|id| driver.report_unreachable(id));
         self.inbox.borrow_mut().drain(..).for_each(|message| driver.step(message));
@@ -64,17 +64,18 @@ impl Replica {
 #[test]
 fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
     for seed in 0..5 {
-        run(seed, |host| async move {
+        run(seed, |backend| async move {
             let mut nodes = Vec::new();
             for node in 1..=3 {
                 let roster = Rc::new(Roster::new(identity(node), secret("shared")));
                 let replica = Rc::new(Replica::new(node));
-                let links = Links::new(host.clone(), roster.clone(), replica.clone());
+                let links = Links::new(backend.clone(), roster.clone(), replica.clone());
                 let inside = links.clone();
-                let door =
-                    Door::open(host.clone(), roster.clone(), LOOPBACK, move |handoff| inside.serve(handoff));
+                let door = Door::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
+                    inside.serve(handoff)
+                });
                 let door = door.await.expect("free");
-                drop(host.spawn(door.clone().run()));
+                drop(backend.spawn(door.clone().run()));
                 nodes.push((replica, links, door, roster));
             }
             let member = |(node, (_, _, door, roster)): (u32, &(_, _, Rc<Door<_>>, Rc<Roster>))| {
@@ -96,10 +97,10 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
                     faults.net.hit_per_million = 500_000;
                     faults.net.reset = Chance::per_million(500);
                     faults.net.one_way_cut = Chance::per_million(200);
-                    host.world().set_faults(faults);
+                    backend.world().set_faults(faults);
                 }
                 if tick == 4_000 {
-                    host.world().set_faults(Faults::default());
+                    backend.world().set_faults(Faults::default());
                 }
                 for (replica, links, ..) in &nodes {
                     replica.driver.borrow_mut().tick(tick);
@@ -110,7 +111,7 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
                     }
                     replica.turn(links);
                 }
-                host.sleep(TICK).await;
+                backend.sleep(TICK).await;
             }
             let logs: Vec<_> = nodes.iter().map(|(replica, ..)| replica.committed.borrow().clone()).collect();
             let shortest = logs.iter().map(Vec::len).min().expect("three");

@@ -7,18 +7,18 @@ use std::pin::Pin;
 
 #[test]
 fn messages_arrive_whole_in_their_order_and_with_their_groups() {
-    run(1, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(1, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         for index in 1..=300 {
             let data = Bytes::from(vec![index as u8; index as usize * 50]);
             one.links.send(two.id, SHARD, GroupId(index % 3), [append(index, data)]);
             if index % 50 == 0 {
-                host.sleep(Duration::from_millis(1)).await;
+                backend.sleep(Duration::from_millis(1)).await;
             }
         }
         two.send(one, [heartbeat(9)]);
-        until(&host, "all are heard", || {
+        until(&backend, "all are heard", || {
             two.ears.indexes().len() == 300 && !one.ears.heard.borrow().is_empty()
         })
         .await;
@@ -34,31 +34,31 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
 
 #[test]
 fn a_quiet_link_lives_and_one_that_nobody_needs_ends() {
-    run(2, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(2, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         for beat in 1..=5 {
             one.send(two, [heartbeat(beat)]);
-            host.sleep(Duration::from_secs(20)).await;
+            backend.sleep(Duration::from_secs(20)).await;
             assert_eq!(two.ears.heard.borrow().len() as u64, beat);
         }
         assert!(Rc::strong_count(&two.links) > 2, "a connection is served");
-        host.sleep(Duration::from_secs(100)).await;
+        backend.sleep(Duration::from_secs(100)).await;
         assert_eq!(Rc::strong_count(&two.links), 2, "the door's, and this one");
         one.send(two, [heartbeat(6)]);
-        until(&host, "it is opened again", || two.ears.heard.borrow().len() == 6).await;
+        until(&backend, "it is opened again", || two.ears.heard.borrow().len() == 6).await;
         assert_eq!(one.ears.cuts.get(), 0, "none of it is a fault");
-        host.sleep(Duration::from_secs(100)).await;
+        backend.sleep(Duration::from_secs(100)).await;
         one.close();
-        host.sleep(Duration::from_millis(1)).await;
+        backend.sleep(Duration::from_millis(1)).await;
         assert_eq!(Rc::strong_count(&one.links), 2, "nor does it leave a task");
     });
 }
 
 #[test]
 fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
-    run(4, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(4, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let speak = async || {
             let heard = |node: &Node<_>| node.ears.heard.borrow().len();
@@ -67,7 +67,7 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
                 // A link that rests takes nothing.
                 one.send(two, [heartbeat(1)]);
                 two.send(one, [heartbeat(1)]);
-                host.sleep(Duration::from_millis(20)).await;
+                backend.sleep(Duration::from_millis(20)).await;
             }
         };
         speak().await;
@@ -75,16 +75,16 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
         let (id, member) = two.as_member();
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
         one.roster.set_members([(id, Member { addresses: vec![refused], ..member })]);
-        until(&host, "its address is tried in vain", || one.ears.cuts.get() > 3).await;
+        until(&backend, "its address is tried in vain", || one.ears.cuts.get() > 3).await;
         assert!(one.ears.ended.borrow().is_empty(), "its own connection is still there");
         acquaint(&nodes);
         speak().await;
         // Only a link that has held for a while is tried again at once.
-        host.sleep(Duration::from_secs(2)).await;
-        let began = host.now();
+        backend.sleep(Duration::from_secs(2)).await;
+        let began = backend.now();
         two.close();
-        until(&host, "the end is told", || *one.ears.ended.borrow() == [id]).await;
-        let took = host.now().since(began);
+        until(&backend, "the end is told", || *one.ears.ended.borrow() == [id]).await;
+        let took = backend.now().since(began);
         // A node that closes in order ends what it hears with the next sign of life.
         assert!(took < Duration::from_millis(PEER_SIGN_MS + 100), "{took:?}");
     });
@@ -92,8 +92,8 @@ fn the_end_of_a_process_is_told_at_once_and_not_of_one_that_still_speaks() {
 
 #[test]
 fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_the_node_has_ended() {
-    run(4, |host| async move {
-        let nodes = cluster(&host, 3).await;
+    run(4, |backend| async move {
+        let nodes = cluster(&backend, 3).await;
         let [one, two, three] = &nodes[..] else { panic!("three") };
         let (id, mut member) = two.as_member();
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
@@ -103,10 +103,10 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
             one.send(two, [heartbeat(1)]);
             !two.ears.heard.borrow().is_empty()
         };
-        until(&host, "the last address is used", is_heard).await;
+        until(&backend, "the last address is used", is_heard).await;
         assert!(one.ears.ended.borrow().is_empty() && three.ears.heard.borrow().is_empty());
         two.close();
-        until(&host, "the end is reported", || *one.ears.ended.borrow() == [id]).await;
+        until(&backend, "the end is reported", || *one.ears.ended.borrow() == [id]).await;
     });
 }
 
@@ -116,59 +116,59 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
     let (to_core, from_door) = machine.channel(8);
     let (done, wait) = machine.channel::<()>(1);
     let me = identity(1);
-    let at_door = move |host: MemHost| -> Pin<Box<dyn Future<Output = ()>>> {
+    let at_door = move |backend: MemBackend| -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(async move {
-            let to_core = Rc::new(host.sender(to_core).await);
-            let wait = host.receiver(wait).await;
+            let to_core = Rc::new(backend.sender(to_core).await);
+            let wait = backend.receiver(wait).await;
             let roster = Rc::new(Roster::new(me, None));
             let send = move |handoff| assert!(to_core.try_send(handoff).is_ok());
-            let door = Door::open(host.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
-            drop(host.spawn(door.clone().run()));
+            let door = Door::open(backend.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
+            drop(backend.spawn(door.clone().run()));
             let member = Member { directory: me.directory, is_later: false, addresses: vec![door.address()] };
             roster.set_members([(NodeId(1), member)]);
-            let links = Links::new(host.clone(), roster, Rc::new(Ears::default()));
+            let links = Links::new(backend.clone(), roster, Rc::new(Ears::default()));
             links.send(NodeId(1), ShardId(1), GROUP, [append(1, Bytes::from_static(b"over there"))]);
             wait.recv().await;
         })
     };
-    let at_shard = move |host: MemHost| -> Pin<Box<dyn Future<Output = ()>>> {
+    let at_shard = move |backend: MemBackend| -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(async move {
-            let from_door = host.receiver(from_door).await;
-            let done = host.sender(done).await;
+            let from_door = backend.receiver(from_door).await;
+            let done = backend.sender(done).await;
             let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Ears::default()));
             roster.set_members([(
                 NodeId(1),
                 Member { directory: me.directory, is_later: false, addresses: vec![LOOPBACK] },
             )]);
-            let links = Links::new(host.clone(), roster, ears.clone());
+            let links = Links::new(backend.clone(), roster, ears.clone());
             let handoff: crate::Handoff<_> = from_door.recv().await.expect("a connection");
             assert_eq!(handoff.shard, ShardId(1));
             links.serve(handoff);
-            until(&host, "it is heard there", || ears.indexes() == [1]).await;
+            until(&backend, "it is heard there", || ears.indexes() == [1]).await;
             done.send(()).await.expect("the door waits");
         })
     };
-    type Main = Box<dyn FnOnce(MemHost) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+    type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
     machine.run(vec![Box::new(at_door) as Main, Box::new(at_shard)]).expect("it ends");
 }
 
 #[test]
 fn a_member_that_is_replaced_is_neither_heard_nor_spoken_to() {
-    run(4, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(4, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&host, "they speak", || two.ears.heard.borrow().len() == 1).await;
+        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
         // The disk of node 1 is lost, and the cluster has given its number to another.
         let (id, member) = one.as_member();
         two.roster
             .set_members([(id, Member { directory: Uuid::from_u128(0xdd), ..member }), two.as_member()]);
-        until(&host, "the old one is shut out", || one.ears.cuts.get() > 0).await;
+        until(&backend, "the old one is shut out", || one.ears.cuts.get() > 0).await;
         let before = two.ears.heard.borrow().len();
         for _ in 0..100 {
             one.send(two, [heartbeat(2)]);
             two.send(one, [heartbeat(3)]);
-            host.sleep(Duration::from_millis(50)).await;
+            backend.sleep(Duration::from_millis(50)).await;
         }
         assert_eq!((two.ears.heard.borrow().len(), one.ears.heard.borrow().len()), (before, 0));
     });
@@ -176,16 +176,16 @@ fn a_member_that_is_replaced_is_neither_heard_nor_spoken_to() {
 
 #[test]
 fn links_that_are_closed_end_both_ways_and_stay_silent() {
-    run(5, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(5, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         one.send(two, [heartbeat(1)]);
-        until(&host, "they speak", || two.ears.heard.borrow().len() == 1).await;
+        until(&backend, "they speak", || two.ears.heard.borrow().len() == 1).await;
         // A leader that goes hands over first.
         (1..=40).for_each(|index| one.send(two, [append(index, Bytes::from(vec![0; 100_000]))]));
         one.close();
         one.send(two, [heartbeat(1)]);
-        host.sleep(Duration::from_secs(5)).await;
+        backend.sleep(Duration::from_secs(5)).await;
         assert!(two.ears.indexes().into_iter().eq(1..=40), "what was sent before the end arrives");
         assert_eq!((two.ears.heard.borrow().len(), one.ears.cuts.get()), (41, 0), "and nothing behind it");
         assert_eq!(Rc::strong_count(&one.links), 2, "the door's, and this one: no task is left");

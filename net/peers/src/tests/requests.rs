@@ -8,11 +8,11 @@ use flumen_model::node::limits::{PEER_PARCEL_BYTES_MAX, PEER_QUEUE_BYTES_MAX};
 
 const MIB: usize = 1 << 20;
 
-fn harm(host: &MemHost, to: &Node<MemHost>, set: impl FnOnce(&mut NetFaults)) {
+fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
     (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.door.address().port()]);
     set(&mut faults.net);
-    host.world().set_faults(faults);
+    backend.world().set_faults(faults);
 }
 
 fn numbers(parcels: &RefCell<Vec<Bytes>>) -> Vec<u64> {
@@ -22,16 +22,16 @@ fn numbers(parcels: &RefCell<Vec<Bytes>>) -> Vec<u64> {
 
 #[test]
 fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
-    run(1, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(1, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         for number in 0..300_u64 {
             let padding = vec![0; if number == 150 { PEER_PARCEL_BYTES_MAX - 8 } else { 100 }];
             while one.ask(two, [&number.to_le_bytes()[..], &padding].concat()).is_err() {
-                host.sleep(Duration::from_millis(1)).await;
+                backend.sleep(Duration::from_millis(1)).await;
             }
         }
-        until(&host, "all are answered", || one.ears.answered.borrow().len() == 300).await;
+        until(&backend, "all are answered", || one.ears.answered.borrow().len() == 300).await;
         assert!(numbers(&two.ears.asked).into_iter().eq(0..300));
         assert_eq!(one.ears.answered, two.ears.asked);
         assert_eq!(one.ears.cuts.get(), 0);
@@ -41,19 +41,19 @@ fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
 #[test]
 fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
     for seed in 0..20 {
-        run(seed, |host| async move {
-            let nodes = cluster(&host, 2).await;
+        run(seed, |backend| async move {
+            let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&host, two, |net| net.reset = Chance::per_million(30_000));
+            harm(&backend, two, |net| net.reset = Chance::per_million(30_000));
             let (mut open, mut lost, mut seen) = (Vec::new(), 0, (0, 0));
             for number in 0..600_u64 {
                 if number == 500 {
-                    host.world().set_faults(Faults::default());
+                    backend.world().set_faults(Faults::default());
                 }
                 if one.ask(two, number.to_le_bytes().to_vec()).is_ok() {
                     open.push(number);
                 }
-                host.sleep(Duration::from_millis(5)).await;
+                backend.sleep(Duration::from_millis(5)).await;
                 let answered = numbers(&one.ears.answered);
                 open.retain(|number| !answered[seen.0..].contains(number));
                 if one.ears.cuts.get() > seen.1 {
@@ -62,7 +62,7 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
                 }
                 seen = (answered.len(), one.ears.cuts.get());
             }
-            until(&host, "nobody waits any more", || {
+            until(&backend, "nobody waits any more", || {
                 let answered = numbers(&one.ears.answered);
                 open.iter().all(|number| answered.contains(number))
             })
@@ -75,25 +75,25 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
 
 #[test]
 fn a_node_that_is_not_there_is_told_from_one_that_went_away() {
-    run(3, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(3, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         two.ears.keeps_askers.set(true);
         one.ask(two, "a").unwrap();
-        until(&host, "it is there", || two.ears.asked.borrow().len() == 1).await;
+        until(&backend, "it is there", || two.ears.asked.borrow().len() == 1).await;
         two.close();
-        until(&host, "it went away", || one.ears.cuts.get() == 1).await;
+        until(&backend, "it went away", || one.ears.cuts.get() == 1).await;
         assert_eq!(one.ask(two, "b").unwrap_err().code, Code::NotReady, "for a moment nobody tries");
-        until(&host, "a new try", || one.ask(two, "c").is_ok()).await;
-        until(&host, "it fails", || one.ears.cuts.get() == 2).await;
+        until(&backend, "a new try", || one.ask(two, "c").is_ok()).await;
+        until(&backend, "it fails", || one.ears.cuts.get() == 2).await;
         assert_eq!(*one.ears.had_left.borrow(), [true, false]);
     });
 }
 
 #[test]
 fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end() {
-    run(4, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(4, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         two.ears.keeps_askers.set(true);
         let mut taken = 0;
@@ -103,7 +103,7 @@ fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end(
                 Ok(()) => taken += 1,
                 Err(error) => refused = Some(error.code),
             }
-            host.sleep(Duration::from_millis(200)).await;
+            backend.sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(refused, Some(Code::Busy));
         let inside = two.ears.asked.borrow().len();
@@ -113,7 +113,7 @@ fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end(
         for asker in two.ears.askers.take() {
             asker.answer(vec![Bytes::from_static(b"done")]);
         }
-        until(&host, "the others are done too", || one.ears.answered.borrow().len() == taken).await;
+        until(&backend, "the others are done too", || one.ears.answered.borrow().len() == taken).await;
     });
 }
 

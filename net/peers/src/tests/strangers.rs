@@ -8,20 +8,20 @@ use flumen_io::{Read, Stream};
 use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
 
 /// Why `caller` cannot link to `called`.
-async fn refusal(host: &MemHost, caller: &Node<MemHost>, called: &Node<MemHost>) -> String {
+async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<MemBackend>) -> String {
     let (id, member) = called.as_member();
-    let refused = hello::connect(host, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
+    let refused = hello::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
     let reason = refused.err().expect("it may not speak").message;
     caller.links.send(id, SHARD, GROUP, [heartbeat(1)]);
-    host.sleep(Duration::from_secs(3)).await;
+    backend.sleep(Duration::from_secs(3)).await;
     assert!(called.ears.heard.borrow().is_empty() && caller.ears.cuts.get() > 0);
     reason
 }
 
 #[test]
 fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
-    run(1, |host| async move {
-        let called = Node::start(&host, identity(1), secret("shared")).await;
+    run(1, |backend| async move {
+        let called = Node::start(&backend, identity(1), secret("shared")).await;
         let foreign = Identity { cluster: Some(Uuid::from_u128(0xc2)), ..identity(2) };
         let wiped = Identity { directory: Uuid::from_u128(0xee), ..identity(2) };
         let newborn = Identity { cluster: None, node: None, ..identity(2) };
@@ -33,7 +33,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             (identity(3), secret("shared"), "node 3 is no member"),
             (newborn, secret("shared"), "no cluster yet"),
         ] {
-            let caller = Node::start(&host, me, secret).await;
+            let caller = Node::start(&backend, me, secret).await;
             let second = Member {
                 directory: identity(2).directory,
                 is_later: false,
@@ -41,7 +41,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             };
             called.roster.set_members([called.as_member(), (NodeId(2), second)]);
             caller.roster.set_members([called.as_member()]);
-            let said = refusal(&host, &caller, &called).await;
+            let said = refusal(&backend, &caller, &called).await;
             assert!(said.contains(why), "{said}");
         }
     });
@@ -49,18 +49,18 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
 
 #[test]
 fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
-    run(2, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(2, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let (_, member) = two.as_member();
         let third = Member { directory: identity(3).directory, ..member.clone() };
         one.roster.set_members([(NodeId(3), third.clone()), one.as_member()]);
-        let said = hello::connect(&host, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
+        let said = hello::connect(&backend, &one.roster, NodeId(3), (&third, third.addresses[0]), SHARD)
             .await
             .err()
             .expect("it is node 2");
         assert!(said.message.starts_with("node 2 with data directory"), "{said}");
-        let said = hello::connect(&host, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
+        let said = hello::connect(&backend, &one.roster, two.id, (&member, member.addresses[0]), ShardId(9))
             .await
             .err()
             .expect("there are two");
@@ -70,10 +70,10 @@ fn a_node_that_answers_at_anothers_address_is_not_spoken_to() {
 
 #[test]
 fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
-    run(3, |host| async move {
-        let node = Node::start(&host, identity(1), None).await;
+    run(3, |backend| async move {
+        let node = Node::start(&backend, identity(1), None).await;
         node.roster.set_members([node.as_member()]);
-        let stream = host.connect(node.door.address()).await.expect("it listens");
+        let stream = backend.connect(node.door.address()).await.expect("it listens");
         let mut greeting = Greeting::new(&identity(1), Purpose::Link(SHARD), [1; 32]).bytes().to_vec();
         // Versions 2 to 3.
         greeting[8..12].copy_from_slice(&[2, 0, 3, 0]);
@@ -87,89 +87,95 @@ fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
         let theirs = Greeting::read(&received).expect("a greeting");
         let said = Greeting::read(&greeting).expect("mine").agree(&theirs).expect_err("too old").message;
         assert!(said.ends_with("upgrade the other node"), "{said}");
-        assert!(hears_the_end(&host, &stream).await);
+        assert!(hears_the_end(&backend, &stream).await);
     });
 }
 
 #[test]
 fn a_member_whose_release_lacks_what_the_cluster_takes_on_is_cut_off_both_ways_and_hears_why() {
-    run(9, |host| async move {
-        let old = Node::start(&host, Identity { features_known: 0, ..identity(1) }, secret("shared")).await;
-        let new = Node::start(&host, identity(2), secret("shared")).await;
+    run(9, |backend| async move {
+        let old =
+            Node::start(&backend, Identity { features_known: 0, ..identity(1) }, secret("shared")).await;
+        let new = Node::start(&backend, identity(2), secret("shared")).await;
         let nodes = [old, new];
         acquaint(&nodes);
         let [old, new] = &nodes;
         assert_eq!(new.roster.features_of(old.id), None);
         old.send(new, [heartbeat(1)]);
-        until(&host, "the new one knows whom it hears", || new.roster.features_of(old.id) == Some(0)).await;
+        until(&backend, "the new one knows whom it hears", || new.roster.features_of(old.id) == Some(0))
+            .await;
         new.send(old, [heartbeat(1)]);
-        until(&host, "the old one knows who called", || old.roster.features_of(new.id) == Some(15)).await;
-        host.sleep(Duration::from_secs(1)).await;
+        until(&backend, "the old one knows who called", || old.roster.features_of(new.id) == Some(15)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         assert_eq!((old.ears.cuts.get(), new.ears.cuts.get()), (0, 0), "they get on");
         new.roster.need(8);
-        until(&host, "both links end", || old.ears.cuts.get() > 0 && new.ears.cuts.get() > 0).await;
-        let said = refusal(&host, old, &Node::start(&host, new.roster.me(), secret("shared")).await).await;
+        until(&backend, "both links end", || old.ears.cuts.get() > 0 && new.ears.cuts.get() > 0).await;
+        let said =
+            refusal(&backend, old, &Node::start(&backend, new.roster.me(), secret("shared")).await).await;
         assert_eq!(said, "the cluster uses features 0x8: upgrade this node, which lacks them");
     });
 }
 
-async fn hears_the_end(host: &MemHost, stream: &<MemHost as Host>::Stream) -> bool {
+async fn hears_the_end(backend: &MemBackend, stream: &<MemBackend as IoBackend>::Stream) -> bool {
     let limit = Duration::from_millis(2 * PEER_HELLO_MS_MAX);
-    let read = flumen_io::local::timeout(host, limit, stream.read(BytesMut::with_capacity(200))).await;
+    let read = flumen_io::local::timeout(backend, limit, stream.read(BytesMut::with_capacity(200))).await;
     matches!(read, Ok((Ok(Read::End) | Err(_), _)))
 }
 
 #[test]
 fn a_stranger_is_shown_out_at_its_first_wrong_byte_and_a_silent_one_in_time() {
-    run(4, |host| async move {
-        let node = Node::start(&host, identity(1), None).await;
-        let start = host.now();
-        let chatty = host.connect(node.door.address()).await.expect("it listens");
+    run(4, |backend| async move {
+        let node = Node::start(&backend, identity(1), None).await;
+        let start = backend.now();
+        let chatty = backend.connect(node.door.address()).await.expect("it listens");
         chatty.write(vec![Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")]).await.0.expect("sent");
-        assert!(hears_the_end(&host, &chatty).await);
-        assert!(host.now().since(start) < Duration::from_millis(100));
+        assert!(hears_the_end(&backend, &chatty).await);
+        assert!(backend.now().since(start) < Duration::from_millis(100));
         for words in [&b""[..], b"FLMNPEER"] {
-            let start = host.now();
-            let slow = host.connect(node.door.address()).await.expect("it listens");
+            let start = backend.now();
+            let slow = backend.connect(node.door.address()).await.expect("it listens");
             if !words.is_empty() {
                 slow.write(vec![Bytes::from_static(words)]).await.0.expect("sent");
             }
-            assert!(hears_the_end(&host, &slow).await);
-            assert!(host.now().since(start) <= Duration::from_millis(PEER_HELLO_MS_MAX + 100));
+            assert!(hears_the_end(&backend, &slow).await);
+            assert!(backend.now().since(start) <= Duration::from_millis(PEER_HELLO_MS_MAX + 100));
         }
     });
 }
 
 #[test]
 fn strangers_are_few_and_members_get_in_when_they_are_gone() {
-    run(5, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(5, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let mut silent = Vec::new();
         for _ in 0..PEER_STRANGERS_MAX {
-            silent.push(host.connect(two.door.address()).await.expect("it listens"));
+            silent.push(backend.connect(two.door.address()).await.expect("it listens"));
         }
-        host.sleep(Duration::from_millis(10)).await;
-        let start = host.now();
-        let another = host.connect(two.door.address()).await.expect("it listens");
-        assert!(hears_the_end(&host, &another).await && host.now().since(start) < Duration::from_millis(100));
-        until(&host, "a member gets in", || {
+        backend.sleep(Duration::from_millis(10)).await;
+        let start = backend.now();
+        let another = backend.connect(two.door.address()).await.expect("it listens");
+        assert!(
+            hears_the_end(&backend, &another).await
+                && backend.now().since(start) < Duration::from_millis(100)
+        );
+        until(&backend, "a member gets in", || {
             one.send(two, [heartbeat(1)]);
             !two.ears.heard.borrow().is_empty()
         })
         .await;
-        assert!(host.now().since(start) < Duration::from_millis(PEER_HELLO_MS_MAX + 2000));
+        assert!(backend.now().since(start) < Duration::from_millis(PEER_HELLO_MS_MAX + 2000));
     });
 }
 
 #[test]
 fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_the_secret() {
-    run(6, |host| async move {
+    run(6, |backend| async move {
         let newborn = Identity { cluster: None, node: None, ..identity(2) };
-        let called = Node::start(&host, newborn, secret("shared")).await;
+        let called = Node::start(&backend, newborn, secret("shared")).await;
         let ask = async |word| {
             let roster = Roster::new(Identity { cluster: None, node: None, ..identity(3) }, secret(word));
-            introduce(&host, &roster, called.door.address()).await
+            introduce(&backend, &roster, called.door.address()).await
         };
         assert_eq!(ask("shared").await, Ok(newborn));
         assert!(ask("other").await.expect_err("a stranger").message.contains("another secret"));
@@ -183,18 +189,18 @@ fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_th
 
 #[test]
 fn without_a_secret_only_this_machine_is_listened_on_or_called() {
-    run(7, |host| async move {
+    run(7, |backend| async move {
         // A node that would answer, were it asked.
         let elsewhere = SocketAddr::from(([10, 0, 0, 1], 7000));
         let guarded = Rc::new(Roster::new(identity(2), secret("shared")));
-        let door = Door::open(host.clone(), guarded, elsewhere, |_| ()).await.expect("it has a secret");
-        drop(host.spawn(door.run()));
+        let door = Door::open(backend.clone(), guarded, elsewhere, |_| ()).await.expect("it has a secret");
+        drop(backend.spawn(door.run()));
         let roster = Rc::new(Roster::new(identity(1), None));
-        let refused = introduce(&host, &roster, elsewhere).await.expect_err("not this machine");
+        let refused = introduce(&backend, &roster, elsewhere).await.expect_err("not this machine");
         assert!(refused.message.contains("need a secret"), "{refused}");
         let everywhere = SocketAddr::from(([0, 0, 0, 0], 7001));
         let refused =
-            Door::open(host.clone(), roster.clone(), everywhere, |_| ()).await.err().expect("open to all");
+            Door::open(backend.clone(), roster.clone(), everywhere, |_| ()).await.err().expect("open to all");
         assert!(refused.message.contains("need a secret"), "{refused}");
         for own in ["127.0.0.2:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
             assert_eq!(roster.check_address(own.parse().expect("an address")), Ok(()));
@@ -204,18 +210,18 @@ fn without_a_secret_only_this_machine_is_listened_on_or_called() {
 
 #[test]
 fn a_member_that_sends_what_is_no_frame_is_cut_off_and_not_heard() {
-    run(8, |host| async move {
-        let nodes = cluster(&host, 2).await;
+    run(8, |backend| async move {
+        let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let (id, member) = two.as_member();
         let broken = message(1, 1, 0, &[(1, Bytes::from_static(b"no batch"))]);
         one.send(two, [broken, heartbeat(1)]);
-        until(&host, "the link ends", || one.ears.cuts.get() > 0).await;
+        until(&backend, "the link ends", || one.ears.cuts.get() > 0).await;
         assert!(two.ears.heard.borrow().iter().all(|(_, message)| message.is_heartbeat()));
-        let (stream, _) = hello::connect(&host, &one.roster, id, (&member, member.addresses[0]), SHARD)
+        let (stream, _) = hello::connect(&backend, &one.roster, id, (&member, member.addresses[0]), SHARD)
             .await
             .expect("a member");
         stream.write(vec![Bytes::from_static(&[0xff; 64])]).await.0.expect("sent");
-        while !hears_the_end(&host, &stream).await {}
+        while !hears_the_end(&backend, &stream).await {}
     });
 }

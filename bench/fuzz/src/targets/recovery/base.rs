@@ -3,8 +3,8 @@
 
 use crate::targets::log::on_core;
 use bytes::Bytes;
-use flumen_io::Host;
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_log::recovery::{Replay, recover};
 use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec, journal};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
@@ -83,18 +83,18 @@ pub(super) fn written() -> Base {
         limits: Limits::simulation(),
     };
     let writing = spec.clone();
-    let written = on_core(&world, |host| async move { write(&host, writing).await });
+    let written = on_core(&world, |backend| async move { write(&backend, writing).await });
     let files = world.files().into_iter().filter(|(_, size)| *size > 0).collect();
     Base { world, spec, files, written }
 }
 
-async fn write(host: &MemHost, spec: ShardLogSpec) -> BTreeMap<GroupId, Vec<Bytes>> {
-    journal::format(host, &spec.journal_spec(), |_, _| {}).await.expect("a fresh directory is formatted");
-    let log = recover(host, spec, &mut NoMachine).await.expect("nothing is there yet").log;
+async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<GroupId, Vec<Bytes>> {
+    journal::format(backend, &spec.journal_spec(), |_, _| {}).await.expect("a fresh directory is formatted");
+    let log = recover(backend, spec, &mut NoMachine).await.expect("nothing is there yet").log;
     let ears = Rc::new(Ears::default());
     let events: Rc<dyn LogEvents> = ears.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
-    let writer = host.spawn(async move { writing.run_writer(of_writer).await });
+    let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let logs = GROUPS.map(|(group, _)| birth(&log, group));
     let mut written = BTreeMap::new();
     for number in 0..BATCHES {
@@ -103,7 +103,7 @@ async fn write(host: &MemHost, spec: ShardLogSpec) -> BTreeMap<GroupId, Vec<Byte
             written.entry(*group).or_insert_with(Vec::new).push(batch);
         }
         while ears.readys.get() < (number + 1) * GROUPS.len() as u64 {
-            host.sleep(Duration::from_micros(100)).await;
+            backend.sleep(Duration::from_micros(100)).await;
         }
         for (group_log, batches) in logs.iter().zip(written.values()) {
             log.apply(group_log, &entry(number, batches.last().expect("just appended").clone()));
@@ -119,7 +119,7 @@ async fn write(host: &MemHost, spec: ShardLogSpec) -> BTreeMap<GroupId, Vec<Byte
     written
 }
 
-fn birth(log: &Rc<ShardLog<MemHost>>, group: GroupId) -> Rc<GroupLog<MemHost>> {
+fn birth(log: &Rc<ShardLog<MemBackend>>, group: GroupId) -> Rc<GroupLog<MemBackend>> {
     let topic = TopicId::from_random(u128::from(group.0));
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
     log.create_group(group, topic, PartitionNumber(0), REPLICA, start)
@@ -130,7 +130,12 @@ fn entry(number: u64, data: Bytes) -> Entry {
 }
 
 /// Appends the group's batch of a number: one record.
-fn append(log: &ShardLog<MemHost>, group: &GroupLog<MemHost>, number: u64, value_bytes: usize) -> Bytes {
+fn append(
+    log: &ShardLog<MemBackend>,
+    group: &GroupLog<MemBackend>,
+    number: u64,
+    value_bytes: usize,
+) -> Bytes {
     let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
     let value: Vec<u8> =
         (0..value_bytes).map(|at| (number as usize * 31 + at * 7 + at / 256) as u8).collect();

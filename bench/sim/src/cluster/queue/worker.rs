@@ -5,7 +5,7 @@ use crate::chance::Chance;
 use crate::cluster::guide::Guide;
 use crate::cluster::judges::{Delivery, Word};
 use crate::oracle::Promise;
-use flumen_io::{Host, Mono};
+use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
@@ -61,15 +61,15 @@ impl Worker {
                 self.take(records_max as i32).await;
                 continue;
             }
-            scene.host.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
+            scene.backend.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
             let some = self.chance.between(1, self.held.len() as u64) as usize;
             match self.chance.below(60) {
                 0..2 => self.hang_up(),
-                2 => scene.host.sleep(LOCK * 3 / 2).await,
+                2 => scene.backend.sleep(LOCK * 3 / 2).await,
                 3 => {
-                    scene.host.sleep(LOCK * 3 / 4).await;
+                    scene.backend.sleep(LOCK * 3 / 4).await;
                     self.say(self.held.len(), Word::Renew).await;
-                    scene.host.sleep(LOCK * 3 / 4).await;
+                    scene.backend.sleep(LOCK * 3 / 4).await;
                 }
                 4..10 => self.say(some, Word::Reject).await,
                 10..30 => self.say(some, Word::Release).await,
@@ -94,7 +94,7 @@ impl Worker {
         self.take(1).await;
         let Some(had) = self.held.first().copied() else { return false };
         self.hang_up();
-        self.queue.scene.host.sleep(LOCK / 10).await;
+        self.queue.scene.backend.sleep(LOCK / 10).await;
         self.take(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
         let is_early = self.now() < had.asked_at.plus(LOCK);
@@ -103,7 +103,7 @@ impl Worker {
     }
 
     fn now(&self) -> Mono {
-        self.queue.scene.host.now()
+        self.queue.scene.backend.now()
     }
 
     fn hang_up(&mut self) {

@@ -8,8 +8,8 @@ pub use dialect::Dialect;
 use crate::plan::Plan;
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
-use flumen_io::mem::{MemHost, MemStream};
-use flumen_io::{Host, Read, Stream};
+use flumen_io::mem::{MemBackend, MemStream};
+use flumen_io::{IoBackend, Read, Stream};
 use flumen_kafka::client::{Decodable, Encodable, frame, next_answer, read_answer, request};
 use flumen_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use flumen_kafka::{Api, Header, StrBytes, codes};
@@ -34,7 +34,7 @@ struct Link {
 
 /// Somebody who asks.
 pub struct KafkaAsker {
-    host: MemHost,
+    backend: MemBackend,
     client: String,
     /// Whose versions it speaks.
     pub dialect: Dialect,
@@ -44,16 +44,16 @@ pub struct KafkaAsker {
 
 impl KafkaAsker {
     /// Somebody who has not asked yet. `number` decides the broker, where there are several.
-    pub fn new(host: &MemHost, plan: &Plan, client: &str, dialect: Dialect, number: u32) -> KafkaAsker {
+    pub fn new(backend: &MemBackend, plan: &Plan, client: &str, dialect: Dialect, number: u32) -> KafkaAsker {
         let mut address: SocketAddr = KAFKA.parse().expect("a constant address");
         let brokers = if plan.has_broker_per_core() { plan.cores as u32 } else { 1 };
         address.set_port(address.port() + (number % brokers) as u16);
-        KafkaAsker::at(host, client, dialect, address)
+        KafkaAsker::at(backend, client, dialect, address)
     }
 
     /// Somebody who asks whoever has this address.
-    pub fn at(host: &MemHost, client: &str, dialect: Dialect, address: SocketAddr) -> KafkaAsker {
-        KafkaAsker { host: host.clone(), client: client.to_string(), dialect, address, link: None }
+    pub fn at(backend: &MemBackend, client: &str, dialect: Dialect, address: SocketAddr) -> KafkaAsker {
+        KafkaAsker { backend: backend.clone(), client: client.to_string(), dialect, address, link: None }
     }
 
     /// From now on asks somebody else.
@@ -99,7 +99,7 @@ impl KafkaAsker {
                 Ok(())
             };
             // What is given up leaves nothing behind that could be taken for the next answer.
-            if let Ok(Ok::<(), Broken>(())) = timeout(&self.host, within, talk).await {
+            if let Ok(Ok::<(), Broken>(())) = timeout(&self.backend, within, talk).await {
                 self.link = Some(link);
             }
         }
@@ -117,7 +117,7 @@ impl KafkaAsker {
             }
             link.agree(self.dialect).await
         };
-        if let Ok(Ok(())) = timeout(&self.host, within, talk).await {
+        if let Ok(Ok(())) = timeout(&self.backend, within, talk).await {
             self.link = Some(link);
         }
     }
@@ -125,12 +125,12 @@ impl KafkaAsker {
     async fn take_link(&mut self) -> Option<Link> {
         match self.link.take() {
             Some(link) => Some(link),
-            None => timeout(&self.host, OPENS_WITHIN, self.open()).await.ok()?.ok(),
+            None => timeout(&self.backend, OPENS_WITHIN, self.open()).await.ok()?.ok(),
         }
     }
 
     async fn open(&self) -> Result<Link, Broken> {
-        let stream = self.host.connect(self.address).await.map_err(|_| Broken)?;
+        let stream = self.backend.connect(self.address).await.map_err(|_| Broken)?;
         let client = self.client.clone();
         let mut link = Link { stream, received: BytesMut::new(), client, asked: 0 };
         link.agree(self.dialect).await?;

@@ -9,8 +9,8 @@ use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::{Credentials, Named, PartKey};
 use crate::plan::Plan;
 use crate::sim::Shared;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,16 +57,16 @@ impl Member {
         }
     }
 
-    pub(crate) fn start(&self, host: &MemHost, shared: &Shared, life: u64) -> MemberAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> MemberAtWork {
         let plan: Plan = shared.lock().plan.clone();
         let mut chance = Chance::of(plan.seed, (life << 8) + u64::from(self.number));
         self.progress.lock().unwrap_or_else(PoisonError::into_inner).clear();
         MemberAtWork {
             own: self.clone(),
-            host: host.clone(),
+            backend: backend.clone(),
             shared: shared.clone(),
-            coordinator: KafkaAsker::new(host, &plan, "member", self.dialect, self.number),
-            broker: KafkaAsker::new(host, &plan, "member", self.dialect, self.number),
+            coordinator: KafkaAsker::new(backend, &plan, "member", self.dialect, self.number),
+            broker: KafkaAsker::new(backend, &plan, "member", self.dialect, self.number),
             session: FetchSession::default(),
             bytes_max: chance.skewed(1, 1 << 20) as i32,
             catalog: Catalog::default(),
@@ -85,7 +85,7 @@ impl Member {
 /// A member in one life of its node.
 pub(crate) struct MemberAtWork {
     pub(super) own: Member,
-    pub(super) host: MemHost,
+    pub(super) backend: MemBackend,
     pub(super) shared: Shared,
     /// Joins and heartbeats have a connection of their own, as in all clients.
     pub(super) coordinator: KafkaAsker,
@@ -119,16 +119,16 @@ impl MemberAtWork {
                 }
             }
             let wait = self.chance.skewed(1, 60);
-            self.host.sleep(Duration::from_millis(wait)).await;
+            self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     /// Reads on until the group has come to the end of everything: when faults are over, it settles.
     pub(crate) async fn catch_up(&mut self, within: Duration) {
-        let mut until = self.host.now().plus(within);
+        let mut until = self.backend.now().plus(within);
         let mut behind = self.behind();
         while !behind.is_empty() && !self.shared.is_over() {
-            if self.host.now() >= until {
+            if self.backend.now() >= until {
                 return self.shared.lock().oracle.left_alone(GROUP, Some(behind.join(", ")));
             }
             self.beat_in_time().await;
@@ -138,10 +138,10 @@ impl MemberAtWork {
                 self.watch().await;
                 self.read().await;
             }
-            self.host.sleep(Duration::from_millis(50)).await;
+            self.backend.sleep(Duration::from_millis(50)).await;
             let now_behind = self.behind();
             if now_behind != behind {
-                (until, behind) = (self.host.now().plus(within), now_behind);
+                (until, behind) = (self.backend.now().plus(within), now_behind);
             }
         }
         self.shared.count("members that came to the end of everything", 1);
@@ -166,7 +166,7 @@ impl MemberAtWork {
     }
 
     async fn beat_in_time(&mut self) {
-        let now = self.host.now();
+        let now = self.backend.now();
         if now.0 >= self.beats_at {
             self.beats_at = now.plus(BEATS_EVERY).0;
             self.beat().await;
@@ -185,7 +185,7 @@ impl MemberAtWork {
     }
 
     pub(super) async fn look_around(&mut self) {
-        if let Some(catalog) = Catalog::ask(&mut self.broker, &self.host, &self.shared).await {
+        if let Some(catalog) = Catalog::ask(&mut self.broker, &self.backend, &self.shared).await {
             self.catalog = catalog;
         }
     }
@@ -208,7 +208,7 @@ impl MemberAtWork {
     async fn fall_silent(&mut self) {
         self.shared.count("members that fell silent", 1);
         let wait = self.chance.skewed(100, 2_000);
-        self.host.sleep(SESSION + Duration::from_millis(wait)).await;
+        self.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
     /// Commits as who it was.

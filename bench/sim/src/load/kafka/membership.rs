@@ -6,7 +6,7 @@ use super::{ANSWERS_WITHIN, text, topic_name};
 use crate::face::Dialect;
 use crate::oracle::{Credentials, Named};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::consumer_protocol_assignment::TopicPartition;
 use flumen_kafka::messages::join_group_request::JoinGroupRequestProtocol;
@@ -76,7 +76,7 @@ impl MemberAtWork {
         let returning = instance.as_deref().filter(|_| is_new);
         self.shared.lock().oracle.groups.stirs(GROUP, returning);
         let joined = self.ask_to_join().await;
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         self.shared.lock().story.say(now, || {
             let answer = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
             format!("member {} asks {GROUP} to join: {answer:?}", self.own.number)
@@ -93,7 +93,7 @@ impl MemberAtWork {
         joined: Option<JoinGroupResponse>,
         returning: Option<&str>,
     ) -> Option<(JoinGroupResponse, bool)> {
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         let groups = &mut sim.oracle.groups;
         let Some(joined) = joined else {
@@ -161,7 +161,7 @@ impl MemberAtWork {
             .with_protocol_type(joined.protocol_type.clone().filter(|_| is_newer))
             .with_protocol_name(joined.protocol_name.clone().filter(|_| is_newer))
             .with_assignments(if leads { self.share_out(joined) } else { Vec::new() });
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         let synced = self.coordinator.ask(Api::SyncGroup, &request, JOINS_WITHIN).await;
         let Some(synced): Option<SyncGroupResponse> = synced else { return };
         if synced.error_code != codes::NONE {
@@ -171,7 +171,7 @@ impl MemberAtWork {
             return self.shared.count(&format!("assignments refused: {}", synced.error_code), 1);
         }
         let (partitions, seen) = read_assignment(synced.assignment);
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("assignments", 1);
         sim.story.say(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
@@ -209,7 +209,7 @@ impl MemberAtWork {
             .with_generation_id(by.generation)
             .with_member_id(text(&by.member))
             .with_group_instance_id(by.instance.as_deref().map(text));
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         let answer = self.coordinator.ask(Api::Heartbeat, &request, ANSWERS_WITHIN).await;
         let Some(answer): Option<HeartbeatResponse> = answer else { return };
         self.take_word(&by, answer.error_code, asked_at);
@@ -228,7 +228,7 @@ impl MemberAtWork {
             return;
         }
         self.shared.count(&format!("members turned away: {code}"), 1);
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         self.shared.lock().oracle.turned_away(GROUP, by, now);
         self.part();
         if is_stranger(code) {
@@ -253,7 +253,7 @@ impl MemberAtWork {
         self.shared.lock().oracle.groups.stirs(GROUP, None);
         let answer = self.coordinator.ask(Api::LeaveGroup, &request, ANSWERS_WITHIN).await;
         let answer: Option<LeaveGroupResponse> = answer;
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("members that left", 1);
         let groups = &mut sim.oracle.groups;

@@ -15,8 +15,8 @@ use crate::face::KafkaAsker;
 use crate::oracle::{Named, PartKey};
 use crate::sim::Shared;
 use bytes::Bytes;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
 use flumen_kafka::{Api, StrBytes};
 use flumen_model::TopicId;
@@ -44,11 +44,11 @@ struct Catalog {
 
 impl Catalog {
     /// Asks for everything; creates nothing.
-    async fn ask(asker: &mut KafkaAsker, host: &MemHost, shared: &Shared) -> Option<Catalog> {
-        let asked_at = host.now().0;
+    async fn ask(asker: &mut KafkaAsker, backend: &MemBackend, shared: &Shared) -> Option<Catalog> {
+        let asked_at = backend.now().0;
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
         let told: MetadataResponse = asker.ask(Api::Metadata, &request, ANSWERS_WITHIN).await?;
-        let (mut catalog, now) = (Catalog::default(), host.now().0);
+        let (mut catalog, now) = (Catalog::default(), backend.now().0);
         let sim = shared.lock();
         for topic in told.topics {
             let Some(name) = topic.name.filter(|_| topic.error_code == 0) else { continue };

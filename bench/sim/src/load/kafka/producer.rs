@@ -11,8 +11,8 @@ use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
 use crate::sim::Shared;
 use bytes::Bytes;
-use flumen_io::Host;
-use flumen_io::mem::MemHost;
+use flumen_io::IoBackend;
+use flumen_io::mem::MemBackend;
 use flumen_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use flumen_kafka::messages::produce_response::PartitionProduceResponse;
 use flumen_kafka::messages::{
@@ -74,15 +74,15 @@ impl KafkaProducer {
         KafkaProducer { number, is_idempotent: client == Client::KafkaIdempotent, kept: Arc::default() }
     }
 
-    pub(crate) fn start(&self, host: &MemHost, shared: &Shared, life: u64) -> KafkaProducerAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> KafkaProducerAtWork {
         let plan = shared.lock().plan.clone();
         let dialect = if self.is_idempotent { Dialect::Java } else { Dialect::Librdkafka };
         let mut chance = Chance::of(plan.seed, (life << 8) + u64::from(self.number));
         KafkaProducerAtWork {
             own: self.clone(),
-            host: host.clone(),
+            backend: backend.clone(),
             shared: shared.clone(),
-            asker: KafkaAsker::new(host, &plan, "kafka-producer", dialect, self.number),
+            asker: KafkaAsker::new(backend, &plan, "kafka-producer", dialect, self.number),
             catalog: Catalog::default(),
             acks: if self.is_idempotent { -1 } else { [-1, 1, 0][chance.below(3) as usize] },
             large: plan.large,
@@ -98,7 +98,7 @@ impl KafkaProducer {
 /// A producer in one life of its node.
 pub(crate) struct KafkaProducerAtWork {
     own: KafkaProducer,
-    host: MemHost,
+    backend: MemBackend,
     shared: Shared,
     asker: KafkaAsker,
     catalog: Catalog,
@@ -120,16 +120,16 @@ impl KafkaProducerAtWork {
             let depth = self.chance.between(1, IN_FLIGHT_MAX as u64) as usize;
             self.round(depth, true).await;
             let wait = self.chance.skewed(1, 60);
-            self.host.sleep(Duration::from_millis(wait)).await;
+            self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     /// Sends until every record has its fate. Returns whether some have none.
     pub(crate) async fn finish(&mut self, within: Duration) -> usize {
-        let until = self.host.now().plus(within);
-        while self.has_open() && !self.shared.is_over() && self.host.now() < until {
+        let until = self.backend.now().plus(within);
+        while self.has_open() && !self.shared.is_over() && self.backend.now() < until {
             self.round(IN_FLIGHT_MAX, false).await;
-            self.host.sleep(Duration::from_millis(100)).await;
+            self.backend.sleep(Duration::from_millis(100)).await;
         }
         usize::from(self.has_open())
     }
@@ -139,7 +139,7 @@ impl KafkaProducerAtWork {
     }
 
     async fn look_around(&mut self) {
-        if let Some(catalog) = Catalog::ask(&mut self.asker, &self.host, &self.shared).await {
+        if let Some(catalog) = Catalog::ask(&mut self.asker, &self.backend, &self.shared).await {
             self.catalog = catalog;
         }
     }
@@ -221,7 +221,7 @@ impl KafkaProducerAtWork {
         let is_large = self.chance.below(100) < self.large;
         let count = if is_large { 1 } else { self.chance.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
-        let (now, wall) = (self.host.now().0, UnixMillis(self.host.wall_ms()));
+        let (now, wall) = (self.backend.now().0, UnixMillis(self.backend.wall_ms()));
         let kind = if self.own.is_idempotent { ProducerKind::Idempotent } else { ProducerKind::Free };
         let mut ids = Vec::with_capacity(count as usize);
         for _ in 0..count {
@@ -274,7 +274,7 @@ impl KafkaProducerAtWork {
         let Some(line) = kept.lines.get_mut(&parcel.key) else { return };
         let is_next = line.open.front().is_some_and(|open| open.ids == parcel.ids);
         let mut sim = self.shared.lock();
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         match part.error_code {
             codes::NONE | REPEATED => {
                 line.open.retain(|open| open.ids != parcel.ids);
@@ -304,7 +304,7 @@ impl KafkaProducerAtWork {
         let own = self.own.clone();
         let mut kept = own.lock();
         let mut sim = self.shared.lock();
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let is_late = |line: &Line| line.open.front().is_some_and(|open| open.since + GIVES_UP_AFTER < now);
         let gives_up = !self.own.is_idempotent || kept.lines.values().any(is_late);
         kept.lines.retain(|key, line| {

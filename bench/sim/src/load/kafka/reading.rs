@@ -7,7 +7,7 @@ use super::{ANSWERS_WITHIN, Seat, by_topic, text, topic_name};
 use crate::face::Dialect;
 use crate::oracle::{Credentials, Named};
 use crate::payload::open;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use flumen_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -81,7 +81,7 @@ impl MemberAtWork {
             Dialect::Java => self.session.shorten(request),
             Dialect::Librdkafka => request,
         };
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         let within = ANSWERS_WITHIN + Duration::from_millis(wait_ms as u64);
         let answer: Option<FetchResponse> = self.broker.ask(Api::Fetch, &request, within).await;
         self.session.answered(answer.as_ref());
@@ -109,7 +109,7 @@ impl MemberAtWork {
     }
 
     fn take_fetched(&mut self, name: &Named, seat: Seat, next: u64, part: PartitionData, asked_at: u64) {
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         // Whoever names a topic may be answered with another life of its name.
         let is_certain = self.broker.dialect == Dialect::Java
@@ -181,7 +181,7 @@ impl MemberAtWork {
                 request.with_groups(vec![group.with_topics(Some(topics.collect()))])
             }
         };
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         let answer = self.coordinator.ask(Api::OffsetFetch, &request, ANSWERS_WITHIN).await;
         let Some(answer): Option<OffsetFetchResponse> = answer else { return };
         let code = answer.groups.first().map_or(answer.error_code, |group| group.error_code);
@@ -192,7 +192,7 @@ impl MemberAtWork {
         let single = single.map(|part| (part.error_code, part.committed_offset));
         let many = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
         let found = single.chain(many.map(|part| (part.error_code, part.committed_offset)));
-        let window = (asked_at, self.host.now().0);
+        let window = (asked_at, self.backend.now().0);
         for ((name, ()), (_, offset)) in
             unknown.iter().zip(found).filter(|(_, (code, _))| *code == codes::NONE)
         {
@@ -235,7 +235,7 @@ impl MemberAtWork {
         let of =
             self.own.lock().belonging.as_ref().map(|belonging| (belonging.by.clone(), belonging.offsets()));
         let Some((by, offsets)) = of.filter(|(_, offsets)| !offsets.is_empty()) else { return };
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         if let Some(code) = self.commit_as(&by, &offsets).await {
             self.take_word(&by, code, asked_at);
         }
@@ -259,11 +259,11 @@ impl MemberAtWork {
             .with_member_id(text(&by.member))
             .with_group_instance_id(by.instance.as_deref().map(text))
             .with_topics(topics.collect());
-        let asked_at = self.host.now().0;
+        let asked_at = self.backend.now().0;
         let id = self.shared.lock().oracle.groups.commits(GROUP, offsets, asked_at);
         let answer = self.coordinator.ask(Api::OffsetCommit, &request, ANSWERS_WITHIN).await;
         let answer: OffsetCommitResponse = answer?;
-        let now = self.host.now().0;
+        let now = self.backend.now().0;
         let mut parts = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error_code);
         let codes: Vec<i16> = parts.by_ref().collect();
         let mut sim = self.shared.lock();

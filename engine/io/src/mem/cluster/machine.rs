@@ -2,7 +2,7 @@
 
 use super::MemCluster;
 use crate::mem::aim::Aim;
-use crate::mem::host::MemHost;
+use crate::mem::backend::MemBackend;
 use crate::mem::machine::{MemMachine, add_mains};
 use crate::mem::process::{Exit, Process};
 use crate::mem::world::MemWorld;
@@ -51,7 +51,7 @@ impl ClusterMachine {
     /// When no run of the cluster goes on.
     pub fn start<M, F>(&self, mains: impl FnOnce(&mut MemMachine) -> Vec<M>) -> MemProcess
     where
-        M: FnOnce(MemHost) -> F + 'static,
+        M: FnOnce(MemBackend) -> F + 'static,
         F: Future<Output = ()> + 'static,
     {
         if self.cluster.0.wire.power_on(self.number) {

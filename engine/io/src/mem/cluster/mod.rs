@@ -11,9 +11,9 @@ pub use machine::{ClusterMachine, MemProcess};
 pub use wire::Link;
 pub(super) use wire::Place;
 
+use super::backend::MemBackend;
 use super::exec::{Bounds, Exec};
 use super::fate::{Fate, FaultCounts};
-use super::host::MemHost;
 use super::machine::{REBOOT_NANOS, add_mains, verdict};
 use super::process::{Exit, Process};
 use super::rng::Rng;
@@ -122,7 +122,7 @@ impl MemCluster {
     ///
     /// # Panics
     /// With the first panic of any task.
-    pub fn run<F>(&self, seed: u64, script: impl FnOnce(MemHost) -> F + 'static) -> io::Result<()>
+    pub fn run<F>(&self, seed: u64, script: impl FnOnce(MemBackend) -> F + 'static) -> io::Result<()>
     where
         F: Future<Output = ()> + 'static,
     {

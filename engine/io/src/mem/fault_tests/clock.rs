@@ -1,8 +1,8 @@
 //! Faults of clocks and timers: what jumps, what drifts, what is late, and what never happens all the same.
 
 use super::{ALWAYS, run, world};
-use crate::Host;
-use crate::mem::{Faults, MemHost, MemMachine, Pace};
+use crate::IoBackend;
+use crate::mem::{Faults, MemBackend, MemMachine, Pace};
 use crate::{Machine, Mono};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,20 +14,20 @@ fn the_wall_clock_jumps_both_ways_within_its_bound_and_the_other_clock_does_not(
         faults.clock.wall_jump = Pace::every(Duration::from_secs(60));
         faults.clock.wall_error_most = bound;
     });
-    run(&world, 3, move |host| async move {
-        let (start, mono) = (host.wall_ms(), host.now());
+    run(&world, 3, move |backend| async move {
+        let (start, mono) = (backend.wall_ms(), backend.now());
         let (mut back, mut ahead, mut last) = (0, 0, start);
         for _ in 0..1000 {
-            host.sleep(Duration::from_secs(10)).await;
-            let wall = host.wall_ms();
+            backend.sleep(Duration::from_secs(10)).await;
+            let wall = backend.wall_ms();
             back += u32::from(wall < last);
             ahead += u32::from(wall > last + 11_000);
             last = wall;
-            let error = wall - start - host.now().since(mono).as_millis() as i64;
+            let error = wall - start - backend.now().since(mono).as_millis() as i64;
             assert!(error.unsigned_abs() <= bound.as_millis() as u64 + 1, "{error} ms wrong");
         }
         assert!(back > 20 && ahead > 20, "{back} back, {ahead} ahead");
-        assert!((100..300).contains(&host.world().fired()["wall_jump"]));
+        assert!((100..300).contains(&backend.world().fired()["wall_jump"]));
     });
 }
 
@@ -40,12 +40,12 @@ fn each_core_has_a_clock_of_its_own_whose_timers_are_never_early() {
     let shown: Arc<Mutex<Vec<(Mono, Mono)>>> = Arc::default();
     let main = || {
         let shown = Arc::clone(&shown);
-        move |host: MemHost| async move {
-            let start = host.now();
-            host.sleep(Duration::from_secs(1000)).await;
-            assert!(host.now().since(start) >= Duration::from_secs(1000));
-            assert!(host.now().since(start) < Duration::from_secs(1001));
-            shown.lock().unwrap().push((start, host.now()));
+        move |backend: MemBackend| async move {
+            let start = backend.now();
+            backend.sleep(Duration::from_secs(1000)).await;
+            assert!(backend.now().since(start) >= Duration::from_secs(1000));
+            assert!(backend.now().since(start) < Duration::from_secs(1001));
+            shown.lock().unwrap().push((start, backend.now()));
         }
     };
     MemMachine::new(world.clone(), 1).run(vec![main(), main(), main()]).unwrap();
@@ -67,20 +67,20 @@ fn timers_fire_late_with_a_tail_and_never_early() {
         faults.clock.late_timer = ALWAYS;
         faults.clock.late_timer_most = Duration::from_secs(2);
     });
-    run(&world, 2, |host| async move {
+    run(&world, 2, |backend| async move {
         let mut late = Vec::new();
         for _ in 0..50 {
-            let start = host.now();
-            host.sleep(Duration::from_millis(10)).await;
-            late.push(host.now().since(start) - Duration::from_millis(10));
+            let start = backend.now();
+            backend.sleep(Duration::from_millis(10)).await;
+            late.push(backend.now().since(start) - Duration::from_millis(10));
         }
         late.sort();
         assert!(late[0] >= Duration::from_millis(1) && late[49] <= Duration::from_millis(2001));
         assert!(late[25] < Duration::from_millis(200) && late[49] > Duration::from_millis(500), "{late:?}");
-        assert_eq!(host.world().fired()["late_timer"], 50);
-        host.world().set_faults(Faults::default());
-        let start = host.now();
-        host.sleep(Duration::from_millis(10)).await;
-        assert!(host.now().since(start) < Duration::from_millis(11));
+        assert_eq!(backend.world().fired()["late_timer"], 50);
+        backend.world().set_faults(Faults::default());
+        let start = backend.now();
+        backend.sleep(Duration::from_millis(10)).await;
+        assert!(backend.now().since(start) < Duration::from_millis(11));
     });
 }

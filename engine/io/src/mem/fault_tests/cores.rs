@@ -2,8 +2,8 @@
 //! killed again and again while it recovers keeps what was sure.
 
 use super::{ALWAYS, BLOCK, world, write};
-use crate::mem::{Faults, MemHost, MemMachine, Outcome};
-use crate::{Access, Durability, File, Host, Machine, Receiver, Sender};
+use crate::mem::{Faults, MemBackend, MemMachine, Outcome};
+use crate::{Access, Durability, File, IoBackend, Machine, Receiver, Sender};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,11 +19,11 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
     let turns = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let main = || {
         let turns = Arc::clone(&turns);
-        move |host: MemHost| async move {
-            let me = host.core().0;
+        move |backend: MemBackend| async move {
+            let me = backend.core().0;
             // Two tasks each: a stall stops both.
-            let (task, count) = (host.clone(), Arc::clone(&turns));
-            drop(host.spawn(async move {
+            let (task, count) = (backend.clone(), Arc::clone(&turns));
+            drop(backend.spawn(async move {
                 loop {
                     task.sleep(Duration::from_millis(1)).await;
                     count[me].fetch_add(1, Ordering::Relaxed);
@@ -31,10 +31,10 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
             }));
             let (mut frozen, mut longest) = (0, Duration::ZERO);
             for _ in 0..5000 {
-                let (before, start) = (turns[0].load(Ordering::Relaxed), host.now());
+                let (before, start) = (turns[0].load(Ordering::Relaxed), backend.now());
                 let other = turns[1 - me].load(Ordering::Relaxed);
-                host.sleep(Duration::from_millis(1)).await;
-                let gap = host.now().since(start);
+                backend.sleep(Duration::from_millis(1)).await;
+                let gap = backend.now().since(start);
                 longest = longest.max(gap);
                 if me == 0 && gap > Duration::from_millis(50) {
                     // Our other task stood still, too; the other core did not.
@@ -61,22 +61,22 @@ fn late_messages_stay_in_order_and_none_is_lost() {
     let halves = Arc::new(Mutex::new((Some(tx), Some(rx))));
     let main = || {
         let halves = Arc::clone(&halves);
-        move |host: MemHost| async move {
-            if host.core().0 == 0 {
+        move |backend: MemBackend| async move {
+            if backend.core().0 == 0 {
                 let half = halves.lock().unwrap().0.take().unwrap();
-                let tx = host.sender(half).await;
+                let tx = backend.sender(half).await;
                 for n in 0..500 {
-                    tx.send((n, host.now().0)).await.unwrap();
+                    tx.send((n, backend.now().0)).await.unwrap();
                 }
                 return;
             }
             let half = halves.lock().unwrap().1.take().unwrap();
-            let rx = host.receiver(half).await;
+            let rx = backend.receiver(half).await;
             let (mut next, mut late) = (0, 0);
             while let Some((n, sent)) = rx.recv().await {
                 assert_eq!(n, next);
                 next += 1;
-                late += u32::from(host.now().0 - sent >= 1_000_000);
+                late += u32::from(backend.now().0 - sent >= 1_000_000);
             }
             assert_eq!(next, 500, "the end comes after the last");
             assert!(late > 20, "{late} were late");
@@ -92,9 +92,9 @@ fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
         faults.cores.stall = ALWAYS.at_most(2);
         faults.cores.stall_most = Duration::from_secs(3);
     });
-    let main = |host: MemHost| async move {
-        host.world().set_faults(Faults::default());
-        host.sleep(Duration::from_millis(1)).await;
+    let main = |backend: MemBackend| async move {
+        backend.world().set_faults(Faults::default());
+        backend.sleep(Duration::from_millis(1)).await;
     };
     MemMachine::new(world.clone(), 1).run(vec![main, main]).unwrap();
     assert_eq!(world.last_run().unwrap().outcome, Outcome::Finished);
@@ -102,11 +102,11 @@ fn a_stalled_machine_heals_and_a_stall_of_everybody_ends() {
 }
 
 /// Reads what is there, as a recovery does, and goes on behind it; tells how far it was sure.
-async fn recover_and_append(host: MemHost, sure: Arc<[AtomicU64; 2]>) {
-    let me = host.core().0;
+async fn recover_and_append(backend: MemBackend, sure: Arc<[AtomicU64; 2]>) {
+    let me = backend.core().0;
     let path = format!("/log-{me}");
-    let file = host.open(Path::new(&path), Access::DURABLE).await.unwrap();
-    host.sync_dir(Path::new("/")).await.unwrap();
+    let file = backend.open(Path::new(&path), Access::DURABLE).await.unwrap();
+    backend.sync_dir(Path::new("/")).await.unwrap();
     let size = file.size().unwrap();
     let mut next = 0;
     while next * BLOCK < size {
@@ -118,7 +118,7 @@ async fn recover_and_append(host: MemHost, sure: Arc<[AtomicU64; 2]>) {
     }
     assert!(next >= sure[me].load(Ordering::Relaxed), "core {me} found {next}");
     for n in next..250 {
-        write(&host, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
+        write(&backend, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
         sure[me].store(n + 1, Ordering::Relaxed);
     }
 }
@@ -134,7 +134,7 @@ fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_no
         let sure = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
         let main = || {
             let sure = Arc::clone(&sure);
-            move |host: MemHost| recover_and_append(host, sure)
+            move |backend: MemBackend| recover_and_append(backend, sure)
         };
         let mut round = 0;
         loop {

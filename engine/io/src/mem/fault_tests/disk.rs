@@ -2,7 +2,7 @@
 
 use super::{ALWAYS, BLOCK, always, errno, filled, half, open, run, world, write};
 use crate::mem::{Chance, Faults, MemWorld, Pace};
-use crate::{Access, Durability, File, Host};
+use crate::{Access, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
 use std::time::Duration;
@@ -12,8 +12,8 @@ fn a_read_error_passes_and_hits_only_the_named_files() {
     let world = world(|faults| faults.disk.read_error = Chance::per_million(300_000).on(&["log"]));
     filled(&world, "/log", 1);
     filled(&world, "/other", 1);
-    run(&world, 2, |host| async move {
-        let (log, other) = (open(&host, "/log").await, open(&host, "/other").await);
+    run(&world, 2, |backend| async move {
+        let (log, other) = (open(&backend, "/log").await, open(&backend, "/other").await);
         let mut failed = 0;
         for _ in 0..100 {
             other.read_at(0, BLOCK_BYTES).await.unwrap();
@@ -22,21 +22,21 @@ fn a_read_error_passes_and_hits_only_the_named_files() {
             assert!(read.map_or_else(|e| e.raw_os_error() == Some(libc::EIO), |bytes| bytes[0] == 1));
         }
         assert!((10..60).contains(&failed), "{failed} of 100");
-        assert_eq!(host.world().fired()["read_error"], failed);
+        assert_eq!(backend.world().fired()["read_error"], failed);
     });
 }
 
 #[test]
 fn an_open_without_a_descriptor_changes_nothing_and_may_succeed_later() {
     let world = world(|faults| faults.disk.exhausted_open = ALWAYS.at_most(2).on(&["new"]));
-    run(&world, 2, |host| async move {
+    run(&world, 2, |backend| async move {
         let path = Path::new("/new");
         for _ in 0..2 {
-            assert_eq!(errno(host.open(path, Access::WRITE).await), Some(libc::EMFILE));
-            assert!(host.path_kind(path).await.is_err(), "no file was made");
+            assert_eq!(errno(backend.open(path, Access::WRITE).await), Some(libc::EMFILE));
+            assert!(backend.path_kind(path).await.is_err(), "no file was made");
         }
-        open(&host, "/new").await;
-        assert_eq!(host.world().fired()["exhausted_open"], 2);
+        open(&backend, "/new").await;
+        assert_eq!(backend.world().fired()["exhausted_open"], 2);
     });
 }
 
@@ -44,14 +44,14 @@ fn an_open_without_a_descriptor_changes_nothing_and_may_succeed_later() {
 fn bad_sectors_stay_bad_until_they_are_written_again() {
     let world = world(|faults| faults.disk.bad_sectors = ALWAYS.at_most(1).into());
     filled(&world, "/f", 3);
-    run(&world, 2, |host| async move {
-        let file = open(&host, "/f").await;
+    run(&world, 2, |backend| async move {
+        let file = open(&backend, "/f").await;
         for _ in 0..5 {
             assert_eq!(errno(file.read_at(BLOCK, BLOCK_BYTES).await), Some(libc::EIO));
             assert_eq!(errno(file.read_at(0, 3 * BLOCK_BYTES).await), Some(libc::EIO));
         }
         file.read_at(0, BLOCK_BYTES).await.unwrap();
-        write(&host, &file, 1, 9, Durability::Durable).await.unwrap();
+        write(&backend, &file, 1, 9, Durability::Durable).await.unwrap();
         assert_eq!(file.read_at(BLOCK, BLOCK_BYTES).await.unwrap(), [9; BLOCK_BYTES][..]);
     });
     let (fired, damage) = (world.fired(), world.damage());
@@ -68,8 +68,8 @@ fn bad_sectors_survive_a_power_loss() {
     let world = world(|faults| faults.disk.bad_sectors = ALWAYS.at_most(1).into());
     filled(&world, "/f", 1);
     for seed in 2..4 {
-        run(&world, seed, |host| async move {
-            let file = open(&host, "/f").await;
+        run(&world, seed, |backend| async move {
+            let file = open(&backend, "/f").await;
             assert_eq!(errno(file.read_at(0, BLOCK_BYTES).await), Some(libc::EIO));
         });
         world.crash(seed);
@@ -82,9 +82,9 @@ fn a_failed_write_has_written_some_sectors_and_none_durably() {
     for seed in 0..20 {
         let world = world(|faults| faults.disk.write_error = always());
         filled(&world, "/f", 1);
-        run(&world, seed, |host| async move {
-            let file = open(&host, "/f").await;
-            assert_eq!(errno(write(&host, &file, 0, 7, Durability::Durable).await), Some(libc::EIO));
+        run(&world, seed, |backend| async move {
+            let file = open(&backend, "/f").await;
+            assert_eq!(errno(write(&backend, &file, 0, 7, Durability::Durable).await), Some(libc::EIO));
         });
         let count = |world: &MemWorld| {
             world.read_file("/f").unwrap().chunks(512).filter(|sector| sector[0] == 7).count()
@@ -102,12 +102,12 @@ fn a_failed_write_has_written_some_sectors_and_none_durably() {
 fn a_flush_that_failed_is_not_mended_by_the_next_that_lies() {
     let lost = (0..40).filter(|seed| {
         let world = world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).on(&["f"]));
-        run(&world, *seed, |host| async move {
-            let file = open(&host, "/f").await;
-            write(&host, &file, 0, 1, Durability::Volatile).await.unwrap();
+        run(&world, *seed, |backend| async move {
+            let file = open(&backend, "/f").await;
+            write(&backend, &file, 0, 1, Durability::Volatile).await.unwrap();
             assert_eq!(errno(file.sync_data().await), Some(libc::EIO));
             file.sync_data().await.unwrap();
-            write(&host, &file, 1, 2, Durability::Volatile).await.unwrap();
+            write(&backend, &file, 1, 2, Durability::Volatile).await.unwrap();
             file.sync_data().await.unwrap();
         });
         world.crash(*seed);
@@ -123,11 +123,11 @@ fn a_failed_flush_of_a_directory_leaves_its_names_unsure_until_one_succeeds() {
     let gone = |again: bool| {
         (0..40).filter(move |seed| {
             let world = world(|faults| faults.disk.dir_flush_error = ALWAYS.at_most(1).into());
-            run(&world, *seed, move |host| async move {
-                host.open(Path::new("/f"), Access::WRITE).await.unwrap();
-                assert_eq!(errno(host.sync_dir(Path::new("/")).await), Some(libc::EIO));
+            run(&world, *seed, move |backend| async move {
+                backend.open(Path::new("/f"), Access::WRITE).await.unwrap();
+                assert_eq!(errno(backend.sync_dir(Path::new("/")).await), Some(libc::EIO));
                 if again {
-                    host.sync_dir(Path::new("/")).await.unwrap();
+                    backend.sync_dir(Path::new("/")).await.unwrap();
                 }
             });
             assert_eq!(world.fired()["dir_flush_error"], 1);
@@ -147,10 +147,10 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
         for path in ["/J0", "/J1", "/K"] {
             filled(&world, path, 6);
         }
-        run(&world, seed, |host| async move {
-            let file = open(&host, "/J0").await;
+        run(&world, seed, |backend| async move {
+            let file = open(&backend, "/J0").await;
             for n in 0..3 {
-                write(&host, &file, n, 77, Durability::Durable).await.unwrap();
+                write(&backend, &file, n, 77, Durability::Durable).await.unwrap();
             }
         });
         world.crash(seed);
@@ -179,11 +179,11 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
 fn a_lost_write_is_acked_and_never_happens() {
     let world = world(|faults| faults.disk.lost_write = ALWAYS.at_most(1).into());
     filled(&world, "/f", 2);
-    run(&world, 3, |host| async move {
-        let file = open(&host, "/f").await;
-        write(&host, &file, 2, 9, Durability::Durable).await.unwrap();
-        write(&host, &file, 1, 9, Durability::Durable).await.unwrap();
-        write(&host, &file, 0, 9, Durability::Durable).await.unwrap();
+    run(&world, 3, |backend| async move {
+        let file = open(&backend, "/f").await;
+        write(&backend, &file, 2, 9, Durability::Durable).await.unwrap();
+        write(&backend, &file, 1, 9, Durability::Durable).await.unwrap();
+        write(&backend, &file, 0, 9, Durability::Durable).await.unwrap();
     });
     let firsts: Vec<u8> = world.read_file("/f").unwrap().chunks(BLOCK_BYTES).map(|b| b[0]).collect();
     assert_eq!(firsts, [9, 2, 9], "what grows the file is never lost, and only one is");
@@ -204,13 +204,13 @@ fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
         bytes.iter().enumerate().map(|(at, byte)| (byte ^ right(at)).count_ones()).sum()
     };
     let wait = |seconds: u64| {
-        run(&world, seconds, move |host| async move {
-            host.sleep(Duration::from_secs(seconds)).await;
-            host.path_kind(Path::new("/log")).await.unwrap();
+        run(&world, seconds, move |backend| async move {
+            backend.sleep(Duration::from_secs(seconds)).await;
+            backend.path_kind(Path::new("/log")).await.unwrap();
         });
     };
-    run(&world, 5, |host| async move {
-        host.path_kind(Path::new("/log")).await.unwrap();
+    run(&world, 5, |backend| async move {
+        backend.path_kind(Path::new("/log")).await.unwrap();
     });
     wait(100);
     let some = wrong_bits("/log");
@@ -238,12 +238,12 @@ fn the_simulator_decides_what_may_be_harmed_for_good() {
     world.set_damage_hook(Some(Box::new(|path, position, len| {
         path == Path::new("/poor") && position >= BLOCK && position + len <= 2 * BLOCK
     })));
-    run(&world, 3, |host| async move {
-        let (file, poor) = (open(&host, "/f").await, open(&host, "/poor").await);
+    run(&world, 3, |backend| async move {
+        let (file, poor) = (open(&backend, "/f").await, open(&backend, "/poor").await);
         for n in 0..4 {
-            write(&host, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
-            write(&host, &poor, n, n as u8 + 1, Durability::Durable).await.unwrap();
-            host.sleep(Duration::from_millis(100)).await;
+            write(&backend, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
+            write(&backend, &poor, n, n as u8 + 1, Durability::Durable).await.unwrap();
+            backend.sleep(Duration::from_millis(100)).await;
             file.read_at(0, 4 * BLOCK_BYTES).await.unwrap();
         }
     });
@@ -262,22 +262,22 @@ fn a_slow_operation_takes_its_time_and_others_overtake_it() {
         faults.disk.slow = ALWAYS.on(&["slow"]);
         faults.disk.slow_most = Duration::from_secs(5);
     });
-    run(&world, 3, |host| async move {
-        let fast = host.open(Path::new("/fast"), Access::DURABLE).await.unwrap();
-        let start = host.now();
-        write(&host, &fast, 0, 1, Durability::Durable).await.unwrap();
-        assert!(host.now().since(start) < Duration::from_millis(1));
-        let slow = host.open(Path::new("/slow"), Access::DURABLE).await.unwrap();
+    run(&world, 3, |backend| async move {
+        let fast = backend.open(Path::new("/fast"), Access::DURABLE).await.unwrap();
+        let start = backend.now();
+        write(&backend, &fast, 0, 1, Durability::Durable).await.unwrap();
+        assert!(backend.now().since(start) < Duration::from_millis(1));
+        let slow = backend.open(Path::new("/slow"), Access::DURABLE).await.unwrap();
         let mut waits = Vec::new();
         for n in 0..60 {
-            let start = host.now();
-            write(&host, &slow, n, 1, Durability::Durable).await.unwrap();
-            waits.push(host.now().since(start));
+            let start = backend.now();
+            write(&backend, &slow, n, 1, Durability::Durable).await.unwrap();
+            waits.push(backend.now().since(start));
         }
         waits.sort();
         assert!(waits[0] >= Duration::from_millis(1) && waits[59] <= Duration::from_millis(5001));
         assert!(waits[30] < Duration::from_millis(300) && waits[59] > Duration::from_secs(1), "{waits:?}");
-        assert_eq!(host.world().fired()["slow"], 61);
+        assert_eq!(backend.world().fired()["slow"], 61);
     });
 }
 
@@ -285,12 +285,12 @@ fn a_slow_operation_takes_its_time_and_others_overtake_it() {
 fn left_after_crash(shaped: bool, seed: u64) -> (Vec<u8>, MemWorld) {
     let world = world(|faults| faults.disk.shaped_crashes = shaped);
     filled(&world, "/f", 2);
-    run(&world, seed, |host| async move {
-        let file = open(&host, "/f").await;
+    run(&world, seed, |backend| async move {
+        let file = open(&backend, "/f").await;
         for byte in 11..14 {
-            write(&host, &file, 0, byte, Durability::Volatile).await.unwrap();
+            write(&backend, &file, 0, byte, Durability::Volatile).await.unwrap();
         }
-        write(&host, &file, 1, 14, Durability::Volatile).await.unwrap();
+        write(&backend, &file, 1, 14, Durability::Volatile).await.unwrap();
     });
     world.crash(seed);
     (world.read_file("/f").unwrap(), world)
@@ -344,8 +344,8 @@ fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
     assert_eq!(names.len(), 3, "{names:?}");
     assert!(names.contains(&"/other".into()), "not among the named");
     assert_eq!((world.fired()["vanished_name"], world.damage().len()), (2, 2));
-    run(&world, 9, |host| async move {
-        host.open(Path::new("/a-log"), Access::WRITE).await.unwrap();
+    run(&world, 9, |backend| async move {
+        backend.open(Path::new("/a-log"), Access::WRITE).await.unwrap();
     });
 }
 
@@ -363,13 +363,13 @@ fn healing_ends_the_errors() {
         faults.disk.write_error = always();
         faults.disk.flush_error = always();
     });
-    run(&world, 1, |host| async move {
-        let file = host.open(Path::new("/f"), Access::DURABLE).await.unwrap();
-        assert!(write(&host, &file, 0, 1, Durability::Durable).await.is_err());
+    run(&world, 1, |backend| async move {
+        let file = backend.open(Path::new("/f"), Access::DURABLE).await.unwrap();
+        assert!(write(&backend, &file, 0, 1, Durability::Durable).await.is_err());
         assert!(file.sync_data().await.is_err());
         assert!(file.read_at(0, BLOCK_BYTES).await.is_err());
-        host.world().set_faults(Faults::default());
-        write(&host, &file, 0, 1, Durability::Durable).await.unwrap();
+        backend.world().set_faults(Faults::default());
+        write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
         file.sync_data().await.unwrap();
         assert_eq!(file.read_at(0, BLOCK_BYTES).await.unwrap().len(), BLOCK_BYTES);
     });

@@ -4,8 +4,8 @@
 use super::{ALWAYS, BLOCK, always, filled, open, run, world, write};
 use crate::local::{join2, timeout};
 use crate::mem::unchanged_tests::{disk_print, lives};
-use crate::mem::{Chance, Faults, FileChance, MemHost, MemMachine, MemWorld, Outcome, Pace};
-use crate::{Access, Durability, File, Host, Listener, Machine, Read, Stream};
+use crate::mem::{Chance, Faults, FileChance, MemBackend, MemMachine, MemWorld, Outcome, Pace};
+use crate::{Access, Durability, File, IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
@@ -61,12 +61,12 @@ fn everything(faults: &mut Faults) {
 }
 
 /// Files and connections, come what may.
-async fn come_what_may(host: MemHost) {
-    let path = PathBuf::from(format!("/log-{}", host.core().0));
-    let address = ([127, 0, 0, 1], 9000 + host.core().0 as u16).into();
-    let listener = host.listen(address).await.unwrap();
-    let server = host.clone();
-    drop(host.spawn(async move {
+async fn come_what_may(backend: MemBackend) {
+    let path = PathBuf::from(format!("/log-{}", backend.core().0));
+    let address = ([127, 0, 0, 1], 9000 + backend.core().0 as u16).into();
+    let listener = backend.listen(address).await.unwrap();
+    let server = backend.clone();
+    drop(backend.spawn(async move {
         while let Ok(stream) = listener.accept().await {
             drop(server.spawn(async move {
                 while let (Ok(Read::Bytes(_)), back) = stream.read(BytesMut::with_capacity(128)).await {
@@ -76,28 +76,28 @@ async fn come_what_may(host: MemHost) {
         }
     }));
     for round in 0..40u64 {
-        let file = host.open(&path, Access::DURABLE).await;
+        let file = backend.open(&path, Access::DURABLE).await;
         if round % 4 == 1 {
-            let _ = host.sync_dir(Path::new("/")).await;
+            let _ = backend.sync_dir(Path::new("/")).await;
         }
         if let Ok(file) = file {
             for n in 0..8 {
                 let how = if n % 2 == 0 { Durability::Durable } else { Durability::Volatile };
                 let block = (round + n) % 20;
-                let _ = write(&host, &file, block, host.wall_ms() as u8, how).await;
-                let _ = write(&host, &file, block / 2, n as u8, Durability::Volatile).await;
+                let _ = write(&backend, &file, block, backend.wall_ms() as u8, how).await;
+                let _ = write(&backend, &file, block / 2, n as u8, Durability::Volatile).await;
                 let _ = file.read_at(n % 20 * BLOCK, 2 * BLOCK_BYTES).await;
             }
             if round % 4 == 0 {
                 let _ = file.sync_data().await;
             }
         }
-        let _ = host.open(&path.with_extension(round.to_string()), Access::WRITE).await;
-        if let Ok(client) = host.connect(address).await {
+        let _ = backend.open(&path.with_extension(round.to_string()), Access::WRITE).await;
+        if let Ok(client) = backend.connect(address).await {
             for _ in 0..5 {
                 let sent = client.write(vec![Bytes::from_static(b"hello, is there anybody?")]).await.0;
                 let answer = client.read(BytesMut::with_capacity(64));
-                let _ = timeout(&host, Duration::from_millis(50), answer).await;
+                let _ = timeout(&backend, Duration::from_millis(50), answer).await;
                 if sent.is_err() {
                     break;
                 }
@@ -196,8 +196,8 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
         filled(&world, "/f", 1);
         let told = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
         let list = std::sync::Arc::clone(&told);
-        run(&world, 7, move |host| async move {
-            let file = open(&host, "/f").await;
+        run(&world, 7, move |backend| async move {
+            let file = open(&backend, "/f").await;
             for n in 0..100 {
                 if file.read_at(0, BLOCK_BYTES).await.is_err() {
                     list.lock().unwrap().push(n);
@@ -221,12 +221,12 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
 fn the_story_tells_what_happened_and_changes_nothing() {
     let world = world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).into());
     world.set_story(true);
-    let main = |host: MemHost| async move {
-        let file = host.open(Path::new("/log"), Access::DURABLE).await.unwrap();
-        let _ = write(&host, &file, 2, 1, Durability::Durable).await;
+    let main = |backend: MemBackend| async move {
+        let file = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
+        let _ = write(&backend, &file, 2, 1, Durability::Durable).await;
         let _ = file.sync_data().await;
-        let listener = host.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
-        let (near, far) = join2(host.connect(listener.local_addr()), listener.accept()).await;
+        let listener = backend.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
+        let (near, far) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
         near.unwrap().write(vec![Bytes::from_static(b"four")]).await.0.unwrap();
         far.unwrap().read(BytesMut::with_capacity(1)).await.0.unwrap();
     };
@@ -250,10 +250,10 @@ fn the_story_tells_what_happened_and_changes_nothing() {
 fn the_story_keeps_the_last_four_hundred_lines() {
     let world = MemWorld::new();
     world.set_story(true);
-    run(&world, 1, |host| async move {
-        let file = open(&host, "/f").await;
+    run(&world, 1, |backend| async move {
+        let file = open(&backend, "/f").await;
         for n in 0..500 {
-            write(&host, &file, n, 1, Durability::Durable).await.unwrap();
+            write(&backend, &file, n, 1, Durability::Durable).await.unwrap();
         }
     });
     let story = world.take_story();
@@ -264,9 +264,9 @@ fn the_story_keeps_the_last_four_hundred_lines() {
 #[test]
 fn events_count_polls_and_everything_that_came_due() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
+    run(&world, 1, |backend| async move {
         for _ in 0..10 {
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
     });
     let report = world.last_run().unwrap();

@@ -8,8 +8,8 @@ mod mix;
 pub(super) mod net;
 mod space;
 
-use super::{Chance, Faults, FileChance, MemFile, MemHost, MemMachine, MemWorld};
-use crate::{Access, Buf, Durability, File, Host, Machine};
+use super::{Chance, Faults, FileChance, MemBackend, MemFile, MemMachine, MemWorld};
+use crate::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
 use std::io;
@@ -40,25 +40,25 @@ fn world(set: impl FnOnce(&mut Faults)) -> MemWorld {
 fn run<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     MemMachine::new(world.clone(), seed).run(vec![main]).unwrap();
 }
 
-pub(in crate::mem) async fn open(host: &MemHost, path: &str) -> MemFile {
-    let file = host.open(Path::new(path), Access::DURABLE).await.unwrap();
-    host.sync_dir(Path::new("/")).await.unwrap();
+pub(in crate::mem) async fn open(backend: &MemBackend, path: &str) -> MemFile {
+    let file = backend.open(Path::new(path), Access::DURABLE).await.unwrap();
+    backend.sync_dir(Path::new("/")).await.unwrap();
     file
 }
 
 pub(in crate::mem) async fn write(
-    host: &MemHost,
+    backend: &MemBackend,
     file: &MemFile,
     block: u64,
     byte: u8,
     how: Durability,
 ) -> io::Result<()> {
-    let mut buf = host.buf(BLOCK_BYTES);
+    let mut buf = backend.buf(BLOCK_BYTES);
     buf.bytes_mut().fill(byte);
     file.write_at(buf, block * BLOCK, how).await.0
 }
@@ -67,10 +67,10 @@ pub(in crate::mem) async fn write(
 fn filled(world: &MemWorld, path: &'static str, blocks: u64) {
     let before = world.0.fate.faults().clone();
     world.set_faults(Faults::default());
-    run(world, 1, move |host| async move {
-        let file = open(&host, path).await;
+    run(world, 1, move |backend| async move {
+        let file = open(&backend, path).await;
         for n in 0..blocks {
-            write(&host, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
+            write(&backend, &file, n, n as u8 + 1, Durability::Durable).await.unwrap();
         }
     });
     world.set_faults(before);

@@ -54,14 +54,21 @@ impl ScanVisitor for ByFile {
 }
 
 /// One life of a node: scan, open, append for as long as it goes, release what is old.
-async fn life(host: MemHost, spec: JournalSpec, events: mpsc::Sender<Event>, mut next_index: u64, seed: u64) {
+async fn life(
+    backend: MemBackend,
+    spec: JournalSpec,
+    events: mpsc::Sender<Event>,
+    mut next_index: u64,
+    seed: u64,
+) {
     let tell = move |event| events.send(event).expect("the test listens");
     let mut seen = ByFile::default();
-    let report = scan(&host, &spec, &mut seen).await.expect("the journal is there");
+    let report = scan(&backend, &spec, &mut seen).await.expect("the journal is there");
     tell(Event::Opened(seen.frames, Box::new(report.clone())));
-    let journal = Rc::new(Journal::open(&host, spec.clone(), &report).await.expect("a fresh file is begun"));
+    let journal =
+        Rc::new(Journal::open(&backend, spec.clone(), &report).await.expect("a fresh file is begun"));
     let (writing, ack) = (Rc::clone(&journal), tell.clone());
-    drop(host.spawn(async move {
+    drop(backend.spawn(async move {
         writing.run_writer(move |durable| ack(Event::Acked(durable))).await.expect("nothing failed");
     }));
     let mut dice = Dice(seed);
@@ -75,7 +82,7 @@ async fn life(host: MemHost, spec: JournalSpec, events: mpsc::Sender<Event>, mut
                     tell(Event::Released(oldest));
                     journal.release(oldest);
                 }
-                _ => host.sleep(Duration::from_micros(100)).await,
+                _ => backend.sleep(Duration::from_micros(100)).await,
             }
         }
         tell(Event::Appended(frames.iter().map(|frame| frame.index).collect()));
@@ -84,8 +91,8 @@ async fn life(host: MemHost, spec: JournalSpec, events: mpsc::Sender<Event>, mut
             _ => journal.append(frames),
         };
         match dice.below(40) {
-            0 => host.sleep(Duration::from_millis(4)).await,
-            1..26 => host.sleep(Duration::from_micros(dice.below(900))).await,
+            0 => backend.sleep(Duration::from_millis(4)).await,
+            1..26 => backend.sleep(Duration::from_micros(dice.below(900))).await,
             _ => {}
         }
     }
@@ -170,7 +177,7 @@ fn crashes(seed: u64, lives: u64) -> u64 {
         let (life_spec, next_index, life_seed) = (spec.clone(), history.next_index, dice.below(1 << 30));
         let time = Duration::from_micros(500 + dice.below(60_000) / (1 + dice.below(8)));
         let machine = MemMachine::new(world.clone(), dice.below(1 << 30)).stop_after(time);
-        run::<(), _>(machine, move |host| life(host, life_spec, tx, next_index, life_seed));
+        run::<(), _>(machine, move |backend| life(backend, life_spec, tx, next_index, life_seed));
         for event in events.try_iter() {
             history.learn(event, &format!("seed {seed}, life {number}"));
         }

@@ -29,13 +29,13 @@ fn closed(appends: u64) -> Closed {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         for append in 0..appends {
             journal.append([frame(append * 2 + 1), frame(append * 2 + 2)]);
             if append % 3 != 0 {
-                host.sleep(Duration::from_micros(300)).await;
+                backend.sleep(Duration::from_micros(300)).await;
             }
         }
         journal.close();
@@ -366,22 +366,22 @@ fn stays_reported(closed_journal: &Closed) {
     let broken = closed_journal.with(write.slot, |image| image[places(write).0 + 80] ^= 1);
     let (_, before) = scanned(&spec, &broken);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
-        put(&host, &main_spec, &broken).await;
+    let main = move |backend: MemBackend| async move {
+        put(&backend, &main_spec, &broken).await;
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         journal.append([frame(1000)]);
-        host.sleep(Duration::from_millis(5)).await;
-        let again = scan(&host, &main_spec, &mut Seen::default()).await.expect("readable");
+        backend.sleep(Duration::from_millis(5)).await;
+        let again = scan(&backend, &main_spec, &mut Seen::default()).await.expect("readable");
         let oldest = journal.oldest().expect("live files");
         journal.release(oldest.seq);
         while journal.oldest().expect("live files").seq == oldest.seq + 1 && journal.live_files() < 4 {
             journal.append([frame(1001)]);
-            host.sleep(Duration::from_millis(5)).await;
+            backend.sleep(Duration::from_millis(5)).await;
         }
         journal.close();
         writer.await.expect("nothing failed");
-        let released = scan(&host, &main_spec, &mut Seen::default()).await.expect("readable");
+        let released = scan(&backend, &main_spec, &mut Seen::default()).await.expect("readable");
         (again.damage, released.damage)
     };
     let (again, released) = run(MemMachine::new(world, 9), main).expect("it ends");
@@ -390,11 +390,11 @@ fn stays_reported(closed_journal: &Closed) {
 }
 
 /// Puts whole files in the place of a journal's.
-async fn put(host: &MemHost, spec: &JournalSpec, images: &[Bytes]) {
+async fn put(backend: &MemBackend, spec: &JournalSpec, images: &[Bytes]) {
     use flumen_io::{Access, Buf, Durability, File};
     for (slot, image) in images.iter().enumerate() {
-        let file = host.open(&spec.file_path(slot), Access::WRITE).await.expect("there");
-        let mut buf = host.buf(image.len());
+        let file = backend.open(&spec.file_path(slot), Access::WRITE).await.expect("there");
+        let mut buf = backend.buf(image.len());
         buf.bytes_mut().copy_from_slice(image);
         file.write_at(buf, 0, Durability::Volatile).await.0.expect("written");
         file.sync_data().await.expect("flushed");

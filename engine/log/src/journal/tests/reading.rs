@@ -24,12 +24,12 @@ fn filled(spec: &JournalSpec, appends: u64) -> MemWorld {
     let world = MemWorld::new();
     formatted(&world, spec);
     let spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &spec, acked).await;
+        let (journal, writer) = opened(&backend, &spec, acked).await;
         for index in 1..=appends {
             journal.append([large_frame(index)]);
-            host.sleep(Duration::from_micros(index * 37 % 500)).await;
+            backend.sleep(Duration::from_micros(index * 37 % 500)).await;
         }
         journal.close();
         writer.await.expect("nothing failed");
@@ -40,9 +40,9 @@ fn filled(spec: &JournalSpec, appends: u64) -> MemWorld {
 
 fn scanned_on_disk(world: &MemWorld, spec: &JournalSpec) -> (Seen, ScanReport) {
     let spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let mut seen = Seen::default();
-        let report = scan(&host, &spec, &mut seen).await.expect("readable");
+        let report = scan(&backend, &spec, &mut seen).await.expect("readable");
         (seen, report)
     };
     run(MemMachine::new(world.clone(), 1), main).expect("it ends")
@@ -95,9 +95,9 @@ fn a_visitor_that_fails_ends_the_scan() {
     }
     let spec = large();
     let world = filled(&spec, 20);
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let mut fails = Fails(0);
-        (scan(&host, &spec, &mut fails).await.map(drop), fails.0)
+        (scan(&backend, &spec, &mut fails).await.map(drop), fails.0)
     };
     let (result, writes) = run(MemMachine::new(world, 1), main).expect("it ends");
     assert_eq!((result.map_err(|error| error.code), writes), (Err(flumen_model::Code::DiskFull), 3));
@@ -119,9 +119,9 @@ fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_fi
     }
     assert_eq!(lost(&scanned_on_disk(&world, &spec).1), (seq, FileState::Lost, Some(slot)));
     let remove = |paths: Vec<std::path::PathBuf>| {
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             for path in paths {
-                host.remove_file(&path).await.expect("it was there");
+                backend.remove_file(&path).await.expect("it was there");
             }
         };
         run(MemMachine::new(world.clone(), 1), main).expect("it ends");
@@ -132,7 +132,7 @@ fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_fi
     assert!(report.damage[0].what.contains(&format!("number {seq} is missing")), "{:?}", report.damage);
     assert_eq!(lost(&report), (seq, FileState::Lost, None));
     remove(world.files().into_iter().map(|(path, _)| path).collect());
-    let main = |host: MemHost| async move { scan(&host, &spec, &mut Seen::default()).await };
+    let main = |backend: MemBackend| async move { scan(&backend, &spec, &mut Seen::default()).await };
     let refused = run(MemMachine::new(world.clone(), 1), main).expect("it ends").expect_err("it is empty");
     assert!(refused.message.contains("holds no journal files"), "{refused}");
 }

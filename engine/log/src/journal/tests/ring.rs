@@ -12,20 +12,20 @@ fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         for index in 1..=400 {
             while !journal.admits(frame_bytes(3000)) {
                 journal.release(journal.oldest().expect("live files").seq);
             }
             journal.append([large(index)]);
-            host.sleep(Duration::from_micros(200)).await;
+            backend.sleep(Duration::from_micros(200)).await;
         }
         let (turns, live, free) = (journal.turns(), journal.live_files(), journal.free_files());
         journal.close();
         writer.await.expect("nothing failed");
-        let (seen, acks) = (Seen::scan(&host, &main_spec).await, acks.try_iter().collect::<Vec<_>>());
+        let (seen, acks) = (Seen::scan(&backend, &main_spec).await, acks.try_iter().collect::<Vec<_>>());
         (turns, live, free, seen.frames(), acks)
     };
     let (turns, live, free, frames, acks) = run(MemMachine::new(world, 4), main).expect("it ends");
@@ -42,9 +42,9 @@ fn the_ring_goes_round_many_times_and_keeps_what_is_not_released() {
 }
 
 impl Seen {
-    async fn scan(host: &MemHost, spec: &JournalSpec) -> Seen {
+    async fn scan(backend: &MemBackend, spec: &JournalSpec) -> Seen {
         let mut seen = Seen::default();
-        let report = scan(host, spec, &mut seen).await.expect("readable");
+        let report = scan(backend, spec, &mut seen).await.expect("readable");
         assert_eq!(report.damage, []);
         seen
     }
@@ -55,9 +55,9 @@ fn what_is_admitted_fits_whatever_is_queued_and_the_reserve_stays() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         let mut dice = Dice(3);
         let mut admitted = 0;
         loop {
@@ -68,14 +68,14 @@ fn what_is_admitted_fits_whatever_is_queued_and_the_reserve_stays() {
             admitted += 1;
             journal.append([Frame { payload: vec![1; len].into(), ..frame(admitted) }]);
             if dice.below(4) == 0 {
-                host.sleep(Duration::from_micros(100)).await;
+                backend.sleep(Duration::from_micros(100)).await;
             }
         }
-        host.sleep(Duration::from_millis(20)).await;
+        backend.sleep(Duration::from_millis(20)).await;
         let free = journal.free_files();
         journal.close();
         writer.await.expect("nothing failed");
-        (admitted, free, Seen::scan(&host, &main_spec).await.frames().len() as u64)
+        (admitted, free, Seen::scan(&backend, &main_spec).await.frames().len() as u64)
     };
     let (admitted, free, found) = run(MemMachine::new(world, 4), main).expect("it ends");
     assert!(admitted > 4 && free >= 2, "{admitted} appends, {free} free files");
@@ -87,22 +87,22 @@ fn a_ring_without_a_free_file_grows_by_one() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         for index in 1..=30 {
             // Nobody asks whether there is room and nobody releases.
             journal.append([large(index)]);
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         }
         journal.close();
         writer.await.expect("nothing failed");
         let (acked, _acks) = mpsc::channel();
-        let (again, writer) = opened(&host, &main_spec, acked).await;
+        let (again, writer) = opened(&backend, &main_spec, acked).await;
         again.append([large(31)]);
         again.close();
         writer.await.expect("nothing failed");
-        Seen::scan(&host, &main_spec).await.frames()
+        Seen::scan(&backend, &main_spec).await.frames()
     };
     let frames = run(MemMachine::new(world.clone(), 4), main).expect("it ends");
     assert_eq!(frames, (1..=31).map(large).collect::<Vec<_>>());
@@ -116,26 +116,26 @@ fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
     formatted(&world, &spec);
     for start in 0..12 {
         let main_spec = spec.clone();
-        let main = move |host: MemHost| async move {
+        let main = move |backend: MemBackend| async move {
             let (acked, _acks) = mpsc::channel();
-            let (journal, _writer) = opened(&host, &main_spec, acked).await;
+            let (journal, _writer) = opened(&backend, &main_spec, acked).await;
             journal.append([large(start)]);
-            host.sleep(Duration::from_millis(1)).await;
+            backend.sleep(Duration::from_millis(1)).await;
         };
         // Killed each time before anything is released.
         run(MemMachine::new(world.clone(), start), main).expect("it ends");
     }
     assert!(world.files().len() > spec.files + 5, "every start has added a file");
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         for index in 12..500 {
             while !journal.admits(frame_bytes(3000)) {
                 journal.release(journal.oldest().expect("live files").seq);
             }
             journal.append([large(index)]);
-            host.sleep(Duration::from_micros(200)).await;
+            backend.sleep(Duration::from_micros(200)).await;
         }
         journal.close();
         writer.await.expect("nothing failed");
@@ -144,7 +144,7 @@ fn a_ring_that_grew_gets_back_to_its_size_and_loses_nothing() {
     assert_eq!(world.files().len(), spec.files);
     world.crash(1);
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move { Seen::scan(&host, &main_spec).await.frames() };
+    let main = move |backend: MemBackend| async move { Seen::scan(&backend, &main_spec).await.frames() };
     let frames = run(MemMachine::new(world, 21), main).expect("it ends");
     let first = frames.first().expect("frames").index;
     assert_eq!(frames, (first..500).map(large).collect::<Vec<_>>());
@@ -156,16 +156,16 @@ fn starts_without_appends_use_up_no_files() {
     formatted(&world, &spec);
     for start in 0..20 {
         let main_spec = spec.clone();
-        let main = move |host: MemHost| async move {
+        let main = move |backend: MemBackend| async move {
             let (acked, _acks) = mpsc::channel();
-            let (journal, writer) = opened(&host, &main_spec, acked).await;
+            let (journal, writer) = opened(&backend, &main_spec, acked).await;
             if start == 0 {
                 journal.append([frame(1)]);
             }
-            host.sleep(Duration::from_millis(3)).await;
+            backend.sleep(Duration::from_millis(3)).await;
             journal.close();
             writer.await.expect("nothing failed");
-            (journal.live_files(), Seen::scan(&host, &main_spec).await.frames())
+            (journal.live_files(), Seen::scan(&backend, &main_spec).await.frames())
         };
         let (live, frames) = run(MemMachine::new(world.clone(), start), main).expect("it ends");
         assert_eq!((live, frames), (if start == 0 { 1 } else { 2 }, vec![frame(1)]), "start {start}");
@@ -179,13 +179,13 @@ fn a_file_that_was_cut_short_is_made_whole_before_it_is_used_again() {
     formatted(&world, &spec);
     world.cut(spec.file_path(0), BLOCK_BYTES as u64).expect("there");
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, _acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &main_spec, acked).await;
+        let (journal, writer) = opened(&backend, &main_spec, acked).await;
         journal.append([frame(1)]);
         journal.close();
         writer.await.expect("nothing failed");
-        Seen::scan(&host, &main_spec).await.frames()
+        Seen::scan(&backend, &main_spec).await.frames()
     };
     assert_eq!(run(MemMachine::new(world.clone(), 1), main).expect("it ends"), [frame(1)]);
     assert!(world.files().iter().all(|(_, bytes)| *bytes == spec.file_bytes));
@@ -198,19 +198,19 @@ fn a_file_that_a_killed_process_has_made_has_a_durable_name_before_anything_is_a
         formatted(&world, &spec);
         let main_spec = spec.clone();
         // The process is gone before it comes to flush the directory.
-        let make = move |host: MemHost| async move {
+        let make = move |backend: MemBackend| async move {
             let slot = main_spec.files;
-            let file = prewrite::open(&host, &main_spec, slot).await.expect("space");
-            prewrite::fill(&host, &main_spec, slot, &file, 0, |_| {}).await.expect("space");
+            let file = prewrite::open(&backend, &main_spec, slot).await.expect("space");
+            prewrite::fill(&backend, &main_spec, slot, &file, 0, |_| {}).await.expect("space");
         };
         run(MemMachine::new(world.clone(), 2), make).expect("it ends");
         let main_spec = spec.clone();
-        let main = move |host: MemHost| async move {
+        let main = move |backend: MemBackend| async move {
             let (acked, acks) = mpsc::channel();
-            let (journal, writer) = opened(&host, &main_spec, acked).await;
+            let (journal, writer) = opened(&backend, &main_spec, acked).await;
             for index in 1..=22 {
                 journal.append([large(index)]);
-                host.sleep(Duration::from_micros(300)).await;
+                backend.sleep(Duration::from_micros(300)).await;
             }
             journal.close();
             writer.await.expect("nothing failed");
@@ -219,7 +219,7 @@ fn a_file_that_a_killed_process_has_made_has_a_durable_name_before_anything_is_a
         };
         assert_eq!(run(MemMachine::new(world.clone(), 3), main), Some(22));
         world.crash(seed);
-        let main = move |host: MemHost| async move { Seen::scan(&host, &spec).await.frames() };
+        let main = move |backend: MemBackend| async move { Seen::scan(&backend, &spec).await.frames() };
         let frames = run(MemMachine::new(world, 4), main).expect("it ends");
         assert_eq!(frames, (1..=22).map(large).collect::<Vec<_>>(), "seed {seed}");
     }

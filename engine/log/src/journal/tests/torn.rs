@@ -18,14 +18,14 @@ fn open() -> Open {
     formatted(&world, &spec);
     let before = images(&world, &spec)[0].clone();
     let main_spec = spec.clone();
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, acks) = mpsc::channel();
-        let (journal, _writer) = opened(&host, &main_spec, acked).await;
+        let (journal, _writer) = opened(&backend, &main_spec, acked).await;
         for append in 0..3u64 {
             for third in 0..3 {
                 journal.append([frame(append * 3 + third + 1)]);
             }
-            host.sleep(Duration::from_micros(700)).await;
+            backend.sleep(Duration::from_micros(700)).await;
         }
         acks.try_iter().collect::<Vec<_>>()
     };

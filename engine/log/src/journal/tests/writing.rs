@@ -17,28 +17,28 @@ fn fail_next(op: DiskOp, pattern: &str) {
 
 /// Runs a main with an open journal in a fresh world.
 fn with_journal<T: Send + 'static, F: Future<Output = T> + 'static>(
-    main: impl FnOnce(MemHost, Rc<Journal<MemHost>>, mpsc::Receiver<Durable>, Writer) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend, Rc<Journal<MemBackend>>, mpsc::Receiver<Durable>, Writer) -> F + Send + 'static,
 ) -> (T, MemWorld) {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     WORLD.set(Some(world.clone()));
-    let main = move |host: MemHost| async move {
+    let main = move |backend: MemBackend| async move {
         let (acked, acks) = mpsc::channel();
-        let (journal, writer) = opened(&host, &spec, acked).await;
-        main(host, journal, acks, writer).await
+        let (journal, writer) = opened(&backend, &spec, acked).await;
+        main(backend, journal, acks, writer).await
     };
     (run(MemMachine::new(world.clone(), 2), main).expect("it ends"), world)
 }
 
 #[test]
 fn appends_gather_while_a_write_is_in_flight_and_go_together() {
-    let ((acks, stats), _) = with_journal(|host, journal, acks, _writer| async move {
+    let ((acks, stats), _) = with_journal(|backend, journal, acks, _writer| async move {
         journal.append([frame(1)]);
-        host.sleep(Duration::from_micros(20)).await;
+        backend.sleep(Duration::from_micros(20)).await;
         for index in 2..=6 {
             journal.append([Frame { payload: Bytes::new(), ..frame(index) }]);
         }
-        host.sleep(Duration::from_micros(600)).await;
+        backend.sleep(Duration::from_micros(600)).await;
         (acks.try_iter().collect::<Vec<_>>(), journal.stats())
     });
     assert_eq!(acks.iter().map(|ack| ack.up_to.seq).collect::<Vec<_>>(), [1, 6]);
@@ -62,11 +62,11 @@ fn who_waits_hurries_each_write_until_the_one_that_takes_the_last_of_the_queue()
 
 #[test]
 fn a_write_is_no_larger_than_its_limit() {
-    let (acks, _) = with_journal(|host, journal, acks, _writer| async move {
+    let (acks, _) = with_journal(|backend, journal, acks, _writer| async move {
         for index in 1..=8 {
             journal.append([Frame { payload: vec![0; 3000].into(), ..frame(index) }]);
         }
-        host.sleep(Duration::from_millis(5)).await;
+        backend.sleep(Duration::from_millis(5)).await;
         acks.try_iter().collect::<Vec<_>>()
     });
     assert_eq!(acks.iter().map(|ack| ack.lsn_end.0 - ack.lsn_start.0).collect::<Vec<_>>(), [8192; 4]);
@@ -74,13 +74,13 @@ fn a_write_is_no_larger_than_its_limit() {
 
 #[test]
 fn an_idle_journal_writes_one_mark_and_then_nothing() {
-    let ((early, idle, later), _) = with_journal(|host, journal, _acks, _writer| async move {
+    let ((early, idle, later), _) = with_journal(|backend, journal, _acks, _writer| async move {
         journal.append([frame(1)]);
-        host.sleep(Duration::from_micros(700)).await;
+        backend.sleep(Duration::from_micros(700)).await;
         let early = journal.stats().marks;
-        host.sleep(Duration::from_millis(2)).await;
+        backend.sleep(Duration::from_millis(2)).await;
         let idle = journal.stats().marks;
-        host.sleep(Duration::from_millis(50)).await;
+        backend.sleep(Duration::from_millis(50)).await;
         (early, idle, journal.stats())
     });
     assert_eq!((early, idle, later.marks, later.writes), (0, 1, 1, 2));
@@ -88,17 +88,17 @@ fn an_idle_journal_writes_one_mark_and_then_nothing() {
 
 #[test]
 fn lazy_appends_ride_with_the_next_append_or_with_the_mark() {
-    let ((ridden, marked), _) = with_journal(|host, journal, acks, _writer| async move {
+    let ((ridden, marked), _) = with_journal(|backend, journal, acks, _writer| async move {
         let lazy = journal.append_lazy([frame(1)]);
-        host.sleep(Duration::from_micros(300)).await;
+        backend.sleep(Duration::from_micros(300)).await;
         assert_eq!(acks.try_iter().count(), 0, "not written for its own sake");
         let urgent = journal.append([frame(2)]);
         assert!(urgent > lazy);
-        host.sleep(Duration::from_micros(400)).await;
+        backend.sleep(Duration::from_micros(400)).await;
         let ridden = acks.try_iter().map(|ack| ack.up_to.seq).collect::<Vec<_>>();
-        host.sleep(Duration::from_millis(4)).await;
+        backend.sleep(Duration::from_millis(4)).await;
         journal.append_lazy([frame(3)]);
-        host.sleep(Duration::from_millis(3)).await;
+        backend.sleep(Duration::from_millis(3)).await;
         (ridden, acks.try_iter().map(|ack| ack.up_to.seq).collect::<Vec<_>>())
     });
     assert_eq!((ridden, marked), (vec![2], vec![3]));
@@ -106,13 +106,13 @@ fn lazy_appends_ride_with_the_next_append_or_with_the_mark() {
 
 #[test]
 fn closing_writes_what_is_queued_and_a_mark_and_then_stops() {
-    let ((acks, stats, late), world) = with_journal(|host, journal, acks, writer| async move {
+    let ((acks, stats, late), world) = with_journal(|backend, journal, acks, writer| async move {
         journal.append([frame(1)]);
         journal.append_lazy([frame(2)]);
         journal.close();
         writer.await.expect("nothing failed");
         let late = journal.append([frame(3)]);
-        host.sleep(Duration::from_millis(3)).await;
+        backend.sleep(Duration::from_millis(3)).await;
         (acks.try_iter().map(|ack| ack.up_to.seq).collect::<Vec<_>>(), journal.stats(), late)
     });
     assert_eq!((acks.last(), stats.marks, late.seq), (Some(&2), 1, 3));
@@ -122,8 +122,8 @@ fn closing_writes_what_is_queued_and_a_mark_and_then_stops() {
 
 /// What a journal says after a failure.
 async fn after(
-    host: MemHost,
-    journal: Rc<Journal<MemHost>>,
+    backend: MemBackend,
+    journal: Rc<Journal<MemBackend>>,
     acks: mpsc::Receiver<Durable>,
     writer: Writer,
 ) -> (usize, Error) {
@@ -133,18 +133,18 @@ async fn after(
     assert_eq!(journal.failed(), Some(error.clone()));
     journal.append([frame(3)]);
     assert_eq!(journal.run_writer(|_| panic!("acked after a failure")).await, Err(error.clone()), "no retry");
-    host.sleep(Duration::from_millis(5)).await;
+    backend.sleep(Duration::from_millis(5)).await;
     assert_eq!(acks.try_iter().count(), 0, "nothing is acked after a failure");
     (before, error)
 }
 
 #[test]
 fn a_failed_write_ends_the_journal_and_nothing_more_is_acked() {
-    let ((before, error), world) = with_journal(|host, journal, acks, writer| async move {
+    let ((before, error), world) = with_journal(|backend, journal, acks, writer| async move {
         journal.append([frame(1)]);
-        host.sleep(Duration::from_millis(3)).await;
+        backend.sleep(Duration::from_millis(3)).await;
         fail_next(DiskOp::Write, "J0000");
-        after(host, journal, acks, writer).await
+        after(backend, journal, acks, writer).await
     });
     assert_eq!((before, error.code), (1, Code::LogFailed));
     assert!(error.message.contains("J0000"), "{error}");
@@ -154,13 +154,13 @@ fn a_failed_write_ends_the_journal_and_nothing_more_is_acked() {
 
 #[test]
 fn a_failed_file_header_ends_the_journal_too() {
-    let ((before, error), _) = with_journal(|host, journal, acks, writer| async move {
+    let ((before, error), _) = with_journal(|backend, journal, acks, writer| async move {
         fail_next(DiskOp::Write, "J0001");
         for index in 10..30 {
             journal.append([Frame { payload: vec![0; 3000].into(), ..frame(index) }]);
         }
-        host.sleep(Duration::from_millis(9)).await;
-        after(host, journal, acks, writer).await
+        backend.sleep(Duration::from_millis(9)).await;
+        after(backend, journal, acks, writer).await
     });
     assert_eq!((before, error.code), (2, Code::LogFailed), "what went to the first file");
     assert!(error.message.contains("J0001"), "{error}");
@@ -168,9 +168,9 @@ fn a_failed_file_header_ends_the_journal_too() {
 
 #[test]
 fn a_dropped_writer_ends_the_journal() {
-    let (error, _) = with_journal(|host, journal, _acks, _writer| async move {
-        let report = scan(&host, &small(), &mut Seen::default()).await.expect("readable");
-        let other = Journal::open(&host, small(), &report).await.expect("a fresh file is begun");
+    let (error, _) = with_journal(|backend, journal, _acks, _writer| async move {
+        let report = scan(&backend, &small(), &mut Seen::default()).await.expect("readable");
+        let other = Journal::open(&backend, small(), &report).await.expect("a fresh file is begun");
         drop(journal);
         {
             let mut writer = std::pin::pin!(other.run_writer(|_| {}));
@@ -188,7 +188,7 @@ fn a_scan_that_cannot_flush_a_file_is_refused() {
     let (world, spec) = (MemWorld::new(), small());
     formatted(&world, &spec);
     world.fail_next(DiskOp::Sync, "J0002");
-    let main = move |host: MemHost| async move { scan(&host, &spec, &mut Seen::default()).await };
+    let main = move |backend: MemBackend| async move { scan(&backend, &spec, &mut Seen::default()).await };
     let error = run(MemMachine::new(world, 1), main).expect("it ends").expect_err("what is read may vanish");
     assert!(error.message.contains("J0002"), "{error}");
 }
@@ -203,14 +203,14 @@ fn formatting_refuses_a_used_journal_and_finishes_one_that_was_cut_off() {
     let spec = small();
     let format_again = |world: &MemWorld| {
         let spec = spec.clone();
-        let main = |host: MemHost| async move { format(&host, &spec, |_, _| {}).await };
+        let main = |backend: MemBackend| async move { format(&backend, &spec, |_, _| {}).await };
         run(MemMachine::new(world.clone(), 1), main).expect("it ends")
     };
     let error = format_again(&world).expect_err("it holds a journal");
     assert!(error.message.contains("J0000"), "{error}");
     let cut_off = MemWorld::new();
     let main_spec = spec.clone();
-    let main = |host: MemHost| async move { format(&host, &main_spec, |_, _| {}).await };
+    let main = |backend: MemBackend| async move { format(&backend, &main_spec, |_, _| {}).await };
     let machine = MemMachine::new(cut_off.clone(), 1).stop_after(Duration::from_micros(700));
     assert_eq!(run(machine, main), None);
     cut_off.crash(3);
@@ -224,9 +224,9 @@ fn formatting_writes_every_byte_with_noise_and_says_how_far_it_is() {
     let (world, spec) = (MemWorld::new(), JournalSpec { file_bytes: 5 * MIB / 2, files: 4, ..small() });
     let format_all = |world: &MemWorld, seed| {
         let spec = spec.clone();
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let mut steps = Vec::new();
-            format(&host, &spec, |done, total| steps.push((done, total))).await.map(|()| steps)
+            format(&backend, &spec, |done, total| steps.push((done, total))).await.map(|()| steps)
         };
         run(MemMachine::new(world.clone(), seed), main).expect("it ends")
     };

@@ -29,9 +29,9 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
     // The lost history ends below the point, or goes far beyond it.
     for (lost_to, goes_on) in [(20, false), (20, true), (60, false), (60, true)] {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
             let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..10, 11));
@@ -49,8 +49,8 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
             shard.close();
             writer.await.expect("sound");
         });
-        run(&world, 2, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 2, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let group = &recovered.groups[0];
             let restored = group.restored.as_ref().expect("nothing is damaged");
             let (ready, image) = snapshot(40);
@@ -78,9 +78,9 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
     const LATER: ReplicaId = ReplicaId(30);
     for comes_back in [false, true] {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
             shard.take_on(Feature::Cluster).await.expect("space");
             let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
@@ -96,8 +96,8 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
             shard.close();
             writer.await.expect("sound");
         });
-        run(&world, 2, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 2, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             assert_eq!(recovered.groups.len(), usize::from(comes_back));
             assert_eq!(recovered.traces.lost(GROUP, LATER, true), None, "it is not lost, it went");
             if let Some(group) = recovered.groups.first() {
@@ -114,9 +114,9 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
 #[test]
 fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, Point::default());
         let (ready, image) = snapshot(40);
         recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
@@ -124,8 +124,8 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
         writer.await.expect("sound");
     });
     for seed in [2, 3] {
-        run(&world, seed, |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, seed, |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let group = &recovered.groups[0];
             let restored = group.restored.as_ref().expect("nothing is damaged");
             assert_eq!((restored.check(), restored.last), (Ok(()), (Index(40), Term(3))));
@@ -139,9 +139,9 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
 #[test]
 fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         recovered.log.write(&log, 1, &write(0..10, 4));
         let (ready, _) = snapshot(40);
@@ -156,8 +156,8 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let restored = recovered.groups[0].restored.clone().expect("nothing is damaged");
         assert_eq!((restored.last, restored.entries.len()), ((Index(40), Term(3)), 0));
         recovered.log.close();
@@ -168,17 +168,17 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
 #[test]
 fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let (ready, image) = snapshot(40);
-        host.world().fail_next(DiskOp::Sync, "super");
+        backend.world().fail_next(DiskOp::Sync, "super");
         let error = recovered.log.install(&log, 1, &ready, image.clone(), &Quiet).await;
         assert_eq!(error.expect_err("it cannot be noted").code, Code::LogFailed);
         assert_eq!(log.state().start, one_of_three(), "nothing was written");
         recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
-        let (superblock, _) = Superblock::read(&host, DATA.as_ref()).await.expect("sound").expect("there");
+        let (superblock, _) = Superblock::read(&backend, DATA.as_ref()).await.expect("sound").expect("there");
         assert_eq!(superblock.features, Feature::Cluster as u64);
         recovered.log.close();
         writer.await.expect("sound");
@@ -204,34 +204,34 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
     let (mut before, mut after) = (0, 0);
     for cut in 0..40 {
         let world = MemWorld::new();
-        run(&world, 1, |host| async move {
-            formatted_as(&host, &small_files()).await;
-            let log = recover(&host, small_files(), &mut Quiet).await.expect("a sound directory").log;
+        run(&world, 1, |backend| async move {
+            formatted_as(&backend, &small_files()).await;
+            let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
             let running = log.clone();
-            let writer = host.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
+            let writer = backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
             let group = log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             log.write(&group, 1, &write(0..20, 11));
             log.take_on(Feature::Cluster).await.expect("space");
             log.close();
             writer.await.expect("sound");
         });
-        let install = |host: MemHost| async move {
-            let log = recover(&host, small_files(), &mut Quiet).await.expect("a sound directory").log;
+        let install = |backend: MemBackend| async move {
+            let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
             let running = log.clone();
-            drop(host.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
+            drop(backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
             let (ready, image) = snapshot(40);
             // Three parts of it go ahead.
             let image = Image { machine: vec![7; 1_800_000].into(), ..image };
             let group = log.group(GROUP).expect("it is there");
             log.install(&group, 1, &ready, image, &Quiet).await.expect("space");
-            host.sleep(Duration::from_millis(20)).await;
+            backend.sleep(Duration::from_millis(20)).await;
         };
         let machine = MemMachine::new(world.clone(), cut).stop_after(Duration::from_micros(cut * 250));
         machine.run(vec![install]).expect("the run ends");
         world.crash(cut);
         let (tell, told) = mpsc::channel();
-        run(&world, 2, move |host| async move {
-            let recovered = recover(&host, small_files(), &mut Quiet).await.expect("a sound directory");
+        run(&world, 2, move |backend| async move {
+            let recovered = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory");
             let restored = recovered.groups[0].restored.clone().expect("nothing is damaged");
             tell.send((restored, recovered.groups[0].log.state().machine.len())).expect("the test waits");
         });

@@ -12,14 +12,14 @@ fn replaced(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
 }
 
 /// Frees the oldest file in the background, as the checkpointer does.
-fn freeing(host: &MemHost, log: &Rc<ShardLog<MemHost>>) {
+fn freeing(backend: &MemBackend, log: &Rc<ShardLog<MemBackend>>) {
     let log = log.clone();
     let events: Rc<dyn LogEvents> = Rc::new(Quiet);
-    drop(host.spawn(async move { log.free_oldest(&events).await.expect("space") }));
+    drop(backend.spawn(async move { log.free_oldest(&events).await.expect("space") }));
 }
 
-async fn freed(host: &MemHost, log: &ShardLog<MemHost>) -> u64 {
-    host.sleep(Duration::from_millis(50)).await;
+async fn freed(backend: &MemBackend, log: &ShardLog<MemBackend>) -> u64 {
+    backend.sleep(Duration::from_millis(50)).await;
     log.stats().files_freed
 }
 
@@ -27,32 +27,32 @@ async fn freed(host: &MemHost, log: &ShardLog<MemHost>) -> u64 {
 fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_restart() {
     for restarts in [false, true] {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
             let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
             shard.write(&log, 1, &write(0..20, 4));
-            next_file(&host, shard, &filler).await;
+            next_file(&backend, shard, &filler).await;
             // The log is shorter than it was, and all of it is committed.
             shard.write(&log, 2, &replaced(2, 3..6, 7));
             (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
             replaced(2, 3..6, 7).entries.iter().for_each(|entry| shard.apply(&log, entry));
             if !restarts {
-                freeing(&host, shard);
-                assert_eq!(freed(&host, shard).await, 1);
+                freeing(&backend, shard);
+                assert_eq!(freed(&backend, shard).await, 1);
             }
             shard.close();
             writer.await.expect("sound");
         });
-        run(&world, 2, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 2, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let group = &recovered.groups[0];
             assert_eq!(group.log.high_watermark(), Offset(6));
             assert_eq!(group.restored.as_ref().expect("nothing is damaged").last, (Index(7), Term(2)));
-            freeing(&host, &recovered.log);
-            assert_eq!(freed(&host, &recovered.log).await, 1);
+            freeing(&backend, &recovered.log);
+            assert_eq!(freed(&backend, &recovered.log).await, 1);
             recovered.log.close();
             writer.await.expect("sound");
         });
@@ -61,20 +61,20 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
 
 #[test]
 fn a_file_with_open_entries_is_free_once_they_are_applied() {
-    run(&MemWorld::new(), 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&MemWorld::new(), 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..5, 1));
-        next_file(&host, shard, &filler).await;
-        freeing(&host, shard);
-        assert_eq!(freed(&host, shard).await, 0, "nothing else has them");
+        next_file(&backend, shard, &filler).await;
+        freeing(&backend, shard);
+        assert_eq!(freed(&backend, shard).await, 0, "nothing else has them");
         (0..4).for_each(|offset| shard.apply(&log, &entry(offset)));
-        assert_eq!(freed(&host, shard).await, 0, "one is open still");
+        assert_eq!(freed(&backend, shard).await, 0, "one is open still");
         shard.apply(&log, &entry(4));
-        assert_eq!(freed(&host, shard).await, 1);
+        assert_eq!(freed(&backend, shard).await, 1);
         shard.close();
         writer.await.expect("sound");
     });
@@ -83,28 +83,28 @@ fn a_file_with_open_entries_is_free_once_they_are_applied() {
 #[test]
 fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         // Open entries in two files, replaced from the first one on in a third.
         shard.write(&log, 1, &write(0..10, 4));
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         shard.write(&log, 2, &write(10..20, 4));
         (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         shard.write(&log, 3, &replaced(2, 3..5, 4));
-        freeing(&host, shard);
-        assert_eq!(freed(&host, shard).await, 1);
+        freeing(&backend, shard);
+        assert_eq!(freed(&backend, shard).await, 1);
         // The next file that is begun says that the first is gone.
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         shard.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let restored = recovered.groups[0].restored.as_ref().expect("nothing is missing");
         assert_eq!(
             (restored.start.index, restored.entries.clone()),
@@ -139,9 +139,9 @@ impl LogEvents for Lonely {
 #[test]
 fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_had_it() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
@@ -150,7 +150,7 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         let lonely = Rc::new(Lonely(RefCell::new(write(3..20, 4).entries)));
         let events: Rc<dyn LogEvents> = lonely.clone();
         for round in 0..8 {
-            next_file(&host, shard, &filler).await;
+            next_file(&backend, shard, &filler).await;
             while shard.journal().live_files() > 2 {
                 assert!(shard.free_oldest(&events).await.expect("space"));
             }
@@ -164,8 +164,8 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         shard.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         let restored = group.restored.as_ref().expect("nothing is missing");
         let open = [write(3..10, 4).entries, replaced(2, 10..12, 4).entries].concat();
@@ -197,13 +197,13 @@ impl LogEvents for Spreading {
 #[test]
 fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_and_descriptors_allow() {
     for (free_files, open_segments_max, at_once) in [(3, 4096, 4), (2, 4096, 32), (2, 32, 8)] {
-        run(&MemWorld::new(), 1, move |host| async move {
-            formatted(&host).await;
+        run(&MemWorld::new(), 1, move |backend| async move {
+            formatted(&backend).await;
             let spec =
                 ShardLogSpec { limits: Limits { open_segments_max, ..Limits::simulation() }, ..spec() };
-            let shard = recover(&host, spec, &mut Quiet).await.expect("sound").log;
+            let shard = recover(&backend, spec, &mut Quiet).await.expect("sound").log;
             let writing = shard.clone();
-            let writer = host.spawn(async move { writing.run_writer(Rc::new(Quiet)).await });
+            let writer = backend.spawn(async move { writing.run_writer(Rc::new(Quiet)).await });
             let create = |number: u32| {
                 let group = GroupId(GROUP.0 + u64::from(number));
                 shard.create_group(group, TOPIC, PartitionNumber(number), REPLICA, birth())
@@ -215,13 +215,13 @@ fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_an
             }
             let filler = create(50);
             while shard.journal().free_files() > free_files {
-                next_file(&host, &shard, &filler).await;
+                next_file(&backend, &shard, &filler).await;
             }
-            host.world().hang_disk(Duration::from_secs(1));
+            backend.world().hang_disk(Duration::from_secs(1));
             let (freeing, spreading) = (shard.clone(), Rc::new(Spreading(Cell::new(0))));
             let events: Rc<dyn LogEvents> = spreading.clone();
-            let freed = host.spawn(async move { freeing.free_oldest(&events).await });
-            host.sleep(Duration::from_millis(500)).await;
+            let freed = backend.spawn(async move { freeing.free_oldest(&events).await });
+            backend.sleep(Duration::from_millis(500)).await;
             assert_eq!(spreading.0.get(), at_once, "{free_files} free, {open_segments_max} descriptors");
             assert!(freed.await.expect("space"));
             assert_eq!(spreading.0.get(), 50);

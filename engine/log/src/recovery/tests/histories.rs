@@ -96,8 +96,8 @@ impl LogEvents for Ear {
 
 /// A history on its way.
 struct History {
-    host: MemHost,
-    log: Rc<ShardLog<MemHost>>,
+    backend: MemBackend,
+    log: Rc<ShardLog<MemBackend>>,
     ear: Rc<Ear>,
     models: Models,
     /// Committed entries and the step that made them durable here: only then are they applied.
@@ -120,7 +120,7 @@ impl History {
                 if !all {
                     return self.committed.push_front((number, group, entry));
                 }
-                self.host.sleep(Duration::from_micros(20)).await;
+                self.backend.sleep(Duration::from_micros(20)).await;
             }
             self.log.apply(&self.log.group(group).expect("it is there"), &entry);
         }
@@ -190,7 +190,7 @@ impl History {
     }
 
     /// A replica goes: its files only once the journal durably says so.
-    async fn remove(&mut self, log: &Rc<GroupLog<MemHost>>) {
+    async fn remove(&mut self, log: &Rc<GroupLog<MemBackend>>) {
         self.apply(true).await;
         self.models.remove(&log.group());
         self.begin();
@@ -199,7 +199,7 @@ impl History {
         let number = log.state().partition;
         self.log.discard_partition(TOPIC, number).await.expect("deletes");
         // Many histories end here.
-        self.host.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
+        self.backend.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
     }
 
     async fn step(&mut self, chance: &mut Chance) {
@@ -217,7 +217,7 @@ impl History {
             _ => self.write(group, chance),
         }
         if chance.below(2) == 0 {
-            self.host.sleep(Duration::from_micros(chance.below(400))).await;
+            self.backend.sleep(Duration::from_micros(chance.below(400))).await;
         }
     }
 }
@@ -226,16 +226,23 @@ pub(super) fn small_files() -> ShardLogSpec {
     ShardLogSpec { journal_file_bytes: 3 << 20, journal_files: 5, ..spec() }
 }
 
-async fn live(host: MemHost, seed: u64, tell: Sender<Told>) {
-    let log = recover(&host, small_files(), &mut Quiet).await.expect("a sound directory").log;
+async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
+    let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
     let ear = Rc::new(Ear { durable: Cell::new(0), tell });
     let events: Rc<dyn LogEvents> = ear.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
-    let writer = host.spawn(async move { writing.run_writer(of_writer).await });
-    let freeing = host.spawn(log.clone().run_checkpointer(events));
+    let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
+    let freeing = backend.spawn(log.clone().run_checkpointer(events));
     log.take_on(Feature::Cluster).await.expect("space");
-    let mut history =
-        History { host, log, ear, models: Models::new(), committed: VecDeque::new(), steps: 0, replicas: 10 };
+    let mut history = History {
+        backend,
+        log,
+        ear,
+        models: Models::new(),
+        committed: VecDeque::new(),
+        steps: 0,
+        replicas: 10,
+    };
     let mut chance = Chance(seed);
     for _ in 0..chance.below(300) {
         history.step(&mut chance).await;
@@ -246,7 +253,7 @@ async fn live(host: MemHost, seed: u64, tell: Sender<Told>) {
 }
 
 /// What was found, in the model's words; the log's beginning is the model's to say.
-async fn found(host: &MemHost, group: &RecoveredGroup<MemHost>, models: &Models) -> Option<Model> {
+async fn found(backend: &MemBackend, group: &RecoveredGroup<MemBackend>, models: &Models) -> Option<Model> {
     let restored = group.restored.as_ref().expect("nothing is damaged");
     assert_eq!(restored.check(), Ok(()));
     let model = models.get(&group.log.group())?;
@@ -256,7 +263,7 @@ async fn found(host: &MemHost, group: &RecoveredGroup<MemHost>, models: &Models)
     let mut log = Vec::new();
     while begin.1.0 + (log.len() as u64) < end.0 {
         let next = Offset(begin.1.0 + log.len() as u64);
-        let runs = segments.read(host, &budget, next, end, 1 << 20).await.expect("intact");
+        let runs = segments.read(backend, &budget, next, end, 1 << 20).await.expect("intact");
         if runs.is_empty() {
             // The model of another step, which has records that an install has passed by.
             return None;
@@ -277,10 +284,10 @@ fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
     let (mut cut, mut grown) = (0, 0);
     for seed in 0..SEEDS {
         let world = MemWorld::new();
-        run(&world, seed, |host| async move { formatted_as(&host, &small_files()).await });
+        run(&world, seed, |backend| async move { formatted_as(&backend, &small_files()).await });
         let (tell, told) = mpsc::channel();
         let end = Duration::from_micros(Chance(!seed).below(600_000));
-        let main = move |host| live(host, seed, tell);
+        let main = move |backend| live(backend, seed, tell);
         MemMachine::new(world.clone(), seed).stop_after(end).run(vec![main]).expect("the run ends");
         world.crash(seed);
         let (mut models, mut durable) = (vec![Models::new()], 0);
@@ -292,15 +299,16 @@ fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
         }
         cut += usize::from(durable + 1 < models.len());
         grown += usize::from(durable > 100);
-        run(&world, seed, move |host| async move {
+        run(&world, seed, move |backend| async move {
             // The second time, from what the first start made of the journal.
             for _ in 0..2 {
-                let recovered = recover(&host, small_files(), &mut Quiet).await.expect("a sound directory");
+                let recovered =
+                    recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory");
                 let mut told = Vec::new();
                 for (step, models) in models.iter().enumerate().skip(durable) {
                     let mut here = Models::new();
                     for group in &recovered.groups {
-                        if let Some(model) = found(&host, group, models).await {
+                        if let Some(model) = found(&backend, group, models).await {
                             here.insert(group.log.group(), model);
                         }
                     }

@@ -56,9 +56,9 @@ impl LogEvents for Ear {
 
 /// A log at work with one partition, and the least of an engine.
 struct Rig {
-    host: MemHost,
-    shard: Rc<ShardLog<MemHost>>,
-    log: Rc<GroupLog<MemHost>>,
+    backend: MemBackend,
+    shard: Rc<ShardLog<MemBackend>>,
+    log: Rc<GroupLog<MemBackend>>,
     ear: Rc<Ear>,
     /// What was durable and not known to be committed at the start.
     open: Vec<Entry>,
@@ -68,20 +68,21 @@ struct Rig {
 
 impl Rig {
     /// A new directory, with batches 0 and 1: only the first had to go through the journal.
-    async fn warm(host: &MemHost, start: Point) -> Rig {
-        formatted(host).await;
-        Superblock::take_on(host, DATA.as_ref(), Feature::WriteOnce).await.expect("space");
-        let rig = Rig::of(host, spec(), Some(start)).await;
+    async fn warm(backend: &MemBackend, start: Point) -> Rig {
+        formatted(backend).await;
+        Superblock::take_on(backend, DATA.as_ref(), Feature::WriteOnce).await.expect("space");
+        let rig = Rig::of(backend, spec(), Some(start)).await;
         rig.produce(1, 0..2).await;
         rig
     }
 
-    async fn again(host: &MemHost) -> Rig {
-        Rig::of(host, spec(), None).await
+    async fn again(backend: &MemBackend) -> Rig {
+        Rig::of(backend, spec(), None).await
     }
 
-    async fn of(host: &MemHost, spec: ShardLogSpec, start: Option<Point>) -> Rig {
-        let Recovered { log: shard, groups, .. } = recover(host, spec, &mut Quiet).await.expect("it opens");
+    async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<Point>) -> Rig {
+        let Recovered { log: shard, groups, .. } =
+            recover(backend, spec, &mut Quiet).await.expect("it opens");
         let log = match start {
             Some(start) => shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
             None => groups[0].log.clone(),
@@ -90,13 +91,13 @@ impl Rig {
         let (ear, failure) = (Rc::new(Ear::default()), Rc::new(Cell::new(None)));
         let (writer, events, failed) = (shard.clone(), ear.clone(), failure.clone());
         drop(
-            host.spawn(
-                async move { failed.set(writer.run_writer(events).await.err().map(|error| error.code)) },
-            ),
+            backend.spawn(async move {
+                failed.set(writer.run_writer(events).await.err().map(|error| error.code))
+            }),
         );
-        drop(host.spawn(shard.clone().run_checkpointer(ear.clone())));
+        drop(backend.spawn(shard.clone().run_checkpointer(ear.clone())));
         Rig {
-            host: host.clone(),
+            backend: backend.clone(),
             shard,
             log,
             ear,
@@ -106,7 +107,7 @@ impl Rig {
         }
     }
 
-    fn segments(&self) -> &crate::segment::Segments<MemHost> {
+    fn segments(&self) -> &crate::segment::Segments<MemBackend> {
         self.log.segments().expect("a partition")
     }
 
@@ -132,7 +133,7 @@ impl Rig {
 
     async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
-        self.segments().spread(&self.host, true, Quiet.roll_limits(GROUP)).await.expect("space");
+        self.segments().spread(&self.backend, true, Quiet.roll_limits(GROUP)).await.expect("space");
     }
 
     /// Batches are durable, committed and spread, one after the other.
@@ -164,7 +165,8 @@ impl Rig {
         self.segments().evict(usize::MAX);
         let mut all = Vec::new();
         for offset in offsets.map(Offset) {
-            let read = self.segments().read(&self.host, self.shard.budget(), offset, offset.plus(1), 1).await;
+            let read =
+                self.segments().read(&self.backend, self.shard.budget(), offset, offset.plus(1), 1).await;
             all.extend(read.expect("it is intact").concat());
         }
         all
@@ -175,7 +177,7 @@ impl Rig {
 fn life<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
-    main: impl FnOnce(MemHost) -> F + Send + 'static,
+    main: impl FnOnce(MemBackend) -> F + Send + 'static,
 ) {
     run(world, seed, main);
     world.crash(seed);
@@ -185,8 +187,8 @@ fn life<F: Future<Output = ()> + 'static>(
 fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
     for seed in [11, 12] {
         let bytes = bytes.to_vec();
-        life(world, seed, move |host| async move {
-            assert!(Rig::again(&host).await.stored(from).await == bytes, "life {seed}");
+        life(world, seed, move |backend| async move {
+            assert!(Rig::again(&backend).await.stored(from).await == bytes, "life {seed}");
         });
     }
 }
@@ -195,9 +197,9 @@ fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
 fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_writes_twice() {
     let files = |is_on: bool| {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let rig = Rig::of(&host, spec(), Some(birth())).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let rig = Rig::of(&backend, spec(), Some(birth())).await;
             if is_on {
                 rig.shard.take_on(Feature::WriteOnce).await.expect("space");
             }
@@ -221,8 +223,8 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
 fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_their_places() {
     let entry = |offset| if offset % 3 == 0 { entry(offset) } else { large(1, offset) };
     let world = MemWorld::new();
-    life(&world, 1, move |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    life(&world, 1, move |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let numbers =
             [2..3, 3..4, 4..9, 9..10, 10..12].map(|offsets| rig.send(1, offsets.map(entry).collect()));
         rig.shard.written().await;
@@ -239,8 +241,8 @@ fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_the
 
 #[test]
 fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
-    run(&MemWorld::new(), 1, |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    run(&MemWorld::new(), 1, |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let number = rig.send(1, vec![large(1, 2)]);
         rig.shard.write(&small, 1, &write(0..1, 1));
@@ -252,11 +254,11 @@ fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
 #[test]
 fn what_is_held_for_a_run_is_written_before_the_log_closes() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let number = rig.send(1, vec![large(1, 2)]);
         rig.shard.close();
-        host.sleep(Duration::from_secs(1)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         assert!(rig.is_acked(number));
     });
     comes_back(&world, 0, &bytes_of(1, 0..3));
@@ -264,10 +266,10 @@ fn what_is_held_for_a_run_is_written_before_the_log_closes() {
 
 #[test]
 fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once() {
-    run(&MemWorld::new(), 1, |host| async move {
+    run(&MemWorld::new(), 1, |backend| async move {
         let spec = super::histories::small_files;
-        formatted_as(&host, &spec()).await;
-        let rig = Rig::of(&host, spec(), Some(birth())).await;
+        formatted_as(&backend, &spec()).await;
+        let rig = Rig::of(&backend, spec(), Some(birth())).await;
         rig.shard.take_on(Feature::WriteOnce).await.expect("space");
         for offset in 0..rig.shard.journal_bytes() / VALUE_BYTES as u64 {
             rig.produce(1, offset..offset + 1).await;
@@ -279,13 +281,13 @@ fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once
 
 #[test]
 fn the_cache_keeps_its_budget_while_the_spreader_never_rests() {
-    run(&MemWorld::new(), 1, |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    run(&MemWorld::new(), 1, |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let shard = rig.shard.clone();
-        drop(host.spawn(async move { shard.run_spreader(Rc::new(Quiet)).await }));
+        drop(backend.spawn(async move { shard.run_spreader(Rc::new(Quiet)).await }));
         for offset in 2..400 {
             while rig.segments().unspread_bytes() > 700_000 {
-                host.sleep(Duration::from_micros(1)).await;
+                backend.sleep(Duration::from_micros(1)).await;
             }
             rig.shard.apply(&rig.log, &large(1, offset));
             assert!(rig.segments().cached_bytes() < 4 << 20, "at {offset}");

@@ -11,18 +11,18 @@ fn entries(term: u32, offsets: std::ops::Range<u64>) -> Vec<Entry> {
 }
 
 /// What a group writes in one life and what recovery makes of it in the next.
-fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredGroup<MemHost>) + Send + 'static) {
+fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredGroup<MemBackend>) + Send + 'static) {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         (1..).zip(&writes).for_each(|(number, write)| recovered.log.write(&log, number, write));
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         judge(&recovered.groups[0]);
         recovered.log.close();
         writer.await.expect("sound");
@@ -54,9 +54,9 @@ fn a_sound_group_has_its_vote_its_terms_and_its_uncommitted_tail_again() {
 #[test]
 fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
@@ -69,15 +69,15 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         let restored = group.restored.clone().expect("nothing is damaged");
         assert_eq!((restored.start.index, restored.last), (Index(9), (Index(10), Term(1))));
         assert_eq!((group.log.log_start(), group.log.high_watermark()), (Offset(3), Offset(7)));
         let segments = group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
-        let read = segments.read(&host, &budget, Offset(3), Offset(7), 1 << 20).await.expect("intact");
+        let read = segments.read(&backend, &budget, Offset(3), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (3..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected, "each once, in order");
         recovered.log.close();
@@ -119,9 +119,9 @@ pub(super) fn strike(world: &MemWorld, hit: &[(u8, GroupId, u32)]) {
 /// Two groups write by turns, one write each; then frames are hit. Gives the damage of both, and whether a group that nobody knows may have been lost.
 fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bool) {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let one = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         let other = recovered.log.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let written = |hard_state, entries| Write { point: None, hard_state, entries, must_sync: true };
@@ -138,7 +138,7 @@ fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bo
         }
         for ((log, write), number) in writes.iter().zip(1..) {
             recovered.log.write(log, number, write);
-            host.sleep(Duration::from_millis(5)).await;
+            backend.sleep(Duration::from_millis(5)).await;
         }
         if then == Then::Checkpoint {
             recovered.log.checkpoint(&one, &Quiet).await.expect("space");
@@ -148,8 +148,8 @@ fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bo
     });
     strike(&world, hit);
     let (told, said) = mpsc::channel();
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let damaged =
             [0, 1].map(|at: usize| recovered.groups[at].log.damaged().map(|damaged| damaged.from.0));
         let unknown = recovered.traces.lost(GroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
@@ -190,9 +190,9 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
     const AT_ONCE: u64 = 10;
     let large = |offset: u64| entry_of(offset, &[offset as u8; 7_000]);
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let one = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         let other = recovered.log.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         for (number, from) in (1..).zip((0..RECORDS).step_by(AT_ONCE as usize)) {
@@ -200,19 +200,19 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
             for log in [&one, &other] {
                 let entries = entries.clone();
                 recovered.log.write(log, number, &Write { entries, ..write(0..0, from + AT_ONCE + 1) });
-                host.sleep(Duration::from_millis(5)).await;
+                backend.sleep(Duration::from_millis(5)).await;
             }
         }
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let held = recovered.log.stats().cached_bytes;
         let write_bytes = AT_ONCE as usize * large(0).data.len();
         assert!(held <= spec().limits.cache_bytes + write_bytes, "{held} bytes are in memory");
         let cached =
-            |group: &RecoveredGroup<MemHost>| group.log.segments().expect("a partition").cached_bytes();
+            |group: &RecoveredGroup<MemBackend>| group.log.segments().expect("a partition").cached_bytes();
         assert_eq!(held, recovered.groups.iter().map(cached).sum::<usize>(), "what is there is counted");
         assert!(held > 0, "the newest are");
         let expected: Vec<u8> = (0..RECORDS).flat_map(|offset| large(offset).data.to_vec()).collect();
@@ -223,7 +223,7 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
             while read.len() < expected.len() {
                 let next = Offset((read.len() / large(0).data.len()) as u64);
                 let more =
-                    segments.read(&host, &budget, next, Offset(RECORDS), 1 << 20).await.expect("intact");
+                    segments.read(&backend, &budget, next, Offset(RECORDS), 1 << 20).await.expect("intact");
                 read.extend(more.concat());
             }
             assert!(read == expected);
@@ -236,16 +236,16 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
 #[test]
 fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoint() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let events: Rc<dyn LogEvents> = Rc::new(Quiet);
         assert!(recovered.log.free_oldest(&events).await.expect("space"));
         // The next file that is begun says that the first is gone.
@@ -254,8 +254,8 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 3, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 3, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         assert_eq!(recovered.groups.len(), 2);
         assert_eq!(recovered.groups[0].log.high_watermark(), Offset(5));
         recovered.log.close();
@@ -266,9 +266,9 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
 #[test]
 fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..3, 4));
         // As if the disk had swallowed a write.
@@ -276,8 +276,8 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         assert!(group.restored.is_none(), "it neither leads nor votes");
         assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(5) }));
@@ -286,14 +286,14 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 3, |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 3, |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         assert_eq!(group.restored.as_ref().expect("it leads again").last, (Index(8), Term(1)));
         assert_eq!(group.log.high_watermark(), Offset(7));
         let segments = group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
-        let read = segments.read(&host, &budget, Offset(0), Offset(7), 1 << 20).await.expect("intact");
+        let read = segments.read(&backend, &budget, Offset(0), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (0..3).chain(5..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
         assert!(read.concat() == expected);
         recovered.log.close();
@@ -302,21 +302,25 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
 }
 
 /// A file of the journal is full: what comes next goes to another.
-pub(super) async fn next_file(host: &MemHost, log: &ShardLog<MemHost>, filler: &Rc<GroupLog<MemHost>>) {
+pub(super) async fn next_file(
+    backend: &MemBackend,
+    log: &ShardLog<MemBackend>,
+    filler: &Rc<GroupLog<MemBackend>>,
+) {
     let before = log.journal().current_seq();
     while log.journal().current_seq() == before {
         log.checkpoint(filler, &Large(1 << 20)).await.expect("space");
-        host.sleep(Duration::from_millis(20)).await;
+        backend.sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[test]
 fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_they_are_freed() {
     let world = MemWorld::new();
-    let needed = |log: &GroupLog<MemHost>| [1, 2, 3, 4].map(|file| log.needs(file));
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    let needed = |log: &GroupLog<MemBackend>| [1, 2, 3, 4].map(|file| log.needs(file));
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
@@ -325,18 +329,18 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
             offsets.for_each(|offset| shard.apply(&log, &entry(offset)));
         };
         take(1, 0..3);
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         shard.checkpoint(&log, &Quiet).await.expect("space");
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         take(2, 3..5);
-        next_file(&host, shard, &filler).await;
+        next_file(&backend, shard, &filler).await;
         assert_eq!(needed(&log), [false, true, true, true]);
         shard.close();
         writer.await.expect("sound");
     });
     for seed in [2, 3] {
-        run(&world, seed, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, seed, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let log = &recovered.groups[0].log;
             assert_eq!(log.high_watermark(), Offset(5));
             if seed == 2 {
@@ -348,7 +352,7 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
             }
             // The header of the next file says that the others are free.
             let filler = recovered.groups[1].log.clone();
-            next_file(&host, &recovered.log, &filler).await;
+            next_file(&backend, &recovered.log, &filler).await;
             recovered.log.close();
             writer.await.expect("sound");
         });
@@ -358,19 +362,19 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
 #[test]
 fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        formatted(&host).await;
-        let (recovered, _writer) = opened(&host).await;
+    run(&world, 1, |backend| async move {
+        formatted(&backend).await;
+        let (recovered, _writer) = opened(&backend).await;
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
         while recovered.log.journal().stats().frames < 4 {
-            host.sleep(Duration::from_micros(50)).await;
+            backend.sleep(Duration::from_micros(50)).await;
         }
         assert_eq!(recovered.log.stats().checkpoints, 1, "only the birth is whole");
     });
     for (seed, before, after) in [(2, 0, 6 << 20), (3, 6 << 20, 0)] {
-        run(&world, seed, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, seed, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             let log = recovered.groups[0].log.clone();
             assert_eq!(log.state().machine.len(), before);
             assert!(
@@ -389,9 +393,9 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
     for (voters, end, log_start) in [(vec![REPLICA], 6, 2), (vec![REPLICA, ReplicaId(8), ReplicaId(9)], 3, 0)]
     {
         let world = MemWorld::new();
-        run(&world, 1, move |host| async move {
-            formatted(&host).await;
-            let (recovered, writer) = opened(&host).await;
+        run(&world, 1, move |backend| async move {
+            formatted(&backend).await;
+            let (recovered, writer) = opened(&backend).await;
             let start = Point { conf: Conf::of_voters(voters), ..birth() };
             let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
             recovered.log.write(&log, 1, &write(0..5, 4));
@@ -402,8 +406,8 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
             recovered.log.close();
             writer.await.expect("sound");
         });
-        run(&world, 2, move |host| async move {
-            let found = inspect(&host, spec(), &mut Quiet).await.expect("a sound directory");
+        run(&world, 2, move |backend| async move {
+            let found = inspect(&backend, spec(), &mut Quiet).await.expect("a sound directory");
             let log = &found.groups[0];
             assert_eq!((log.high_watermark(), log.log_start()), (Offset(end), Offset(log_start)));
         });

@@ -17,12 +17,12 @@ fn ready(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
 fn comes_back(
     writes: Vec<Write>,
     (over_files, checkpoint): (bool, usize),
-    judge: impl Fn(&RecoveredGroup<MemHost>) + Copy + Send + 'static,
+    judge: impl Fn(&RecoveredGroup<MemBackend>) + Copy + Send + 'static,
 ) {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
@@ -44,15 +44,15 @@ fn comes_back(
                 shard.checkpoint(&log, &Quiet).await.expect("space");
             }
             if over_files {
-                next_file(&host, shard, &filler).await;
+                next_file(&backend, shard, &filler).await;
             }
         }
         shard.close();
         writer.await.expect("sound");
     });
     for seed in [2, 3] {
-        run(&world, seed, move |host| async move {
-            let (recovered, writer) = opened(&host).await;
+        run(&world, seed, move |backend| async move {
+            let (recovered, writer) = opened(&backend).await;
             judge(&recovered.groups[0]);
             recovered.log.close();
             writer.await.expect("sound");
@@ -60,7 +60,7 @@ fn comes_back(
     }
 }
 
-fn state(group: &RecoveredGroup<MemHost>) -> (HardState, Vec<Entry>, Offset) {
+fn state(group: &RecoveredGroup<MemBackend>) -> (HardState, Vec<Entry>, Offset) {
     let restored = group.restored.clone().expect("nothing is damaged");
     assert_eq!(restored.check(), Ok(()));
     (restored.hard_state, restored.entries, group.log.high_watermark())
@@ -114,10 +114,10 @@ fn an_open_tail_stays_open_until_a_hard_state_commits_it() {
 #[test]
 fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
-        let checkpointer = host.spawn(recovered.log.clone().run_checkpointer(Rc::new(Quiet)));
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
+        let checkpointer = backend.spawn(recovered.log.clone().run_checkpointer(Rc::new(Quiet)));
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         let change = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..entry(3) };
@@ -127,14 +127,14 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
             recovered.log.write(&log, number, &Write { entries: entries.clone(), ..write(0..0, commit) });
             entries.iter().for_each(|entry| recovered.log.apply(&log, entry));
             log.set_conf(Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(10)]));
-            host.sleep(Duration::from_millis(5)).await;
+            backend.sleep(Duration::from_millis(5)).await;
         }
         recovered.log.close();
         writer.await.expect("sound");
         checkpointer.await.expect("space");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         assert_eq!(recovered.groups[0].log.high_watermark(), Offset(4));
         recovered.log.close();
         writer.await.expect("sound");
@@ -144,9 +144,9 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
 #[test]
 fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no_journal_file() {
     let world = MemWorld::new();
-    run(&world, 1, move |host| async move {
-        formatted(&host).await;
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 1, move |backend| async move {
+        formatted(&backend).await;
+        let (recovered, writer) = opened(&backend).await;
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         recovered.log.write(&log, 1, &ready(1, 0..10, 6));
@@ -156,16 +156,16 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
         recovered.log.close();
         writer.await.expect("sound");
     });
-    run(&world, 2, move |host| async move {
-        let (recovered, writer) = opened(&host).await;
+    run(&world, 2, move |backend| async move {
+        let (recovered, writer) = opened(&backend).await;
         let group = &recovered.groups[0];
         assert!(group.restored.is_none(), "it neither leads nor votes");
         assert_eq!((group.log.high_watermark(), group.log.state().start.index), (Offset(5), Index(6)));
         let events: Rc<dyn LogEvents> = Rc::new(Quiet);
         let (log, ended) = (recovered.log.clone(), Rc::new(std::cell::Cell::new(false)));
         let told = ended.clone();
-        drop(host.spawn(async move { told.set(log.free_oldest(&events).await.expect("space")) }));
-        host.sleep(Duration::from_millis(50)).await;
+        drop(backend.spawn(async move { told.set(log.free_oldest(&events).await.expect("space")) }));
+        backend.sleep(Duration::from_millis(50)).await;
         assert!(ended.get(), "the oldest file is free");
         recovered.log.close();
         writer.await.expect("sound");
@@ -187,15 +187,15 @@ fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follo
     for hit in [vec![(BATCH, GROUP, 2)], vec![(BATCH, GROUP, 2), (DIRECTORY, GroupId(0), 0)]] {
         for then_checkpoint in [false, true] {
             let world = MemWorld::new();
-            run(&world, 1, move |host| async move {
-                formatted(&host).await;
-                let (recovered, writer) = opened(&host).await;
+            run(&world, 1, move |backend| async move {
+                formatted(&backend).await;
+                let (recovered, writer) = opened(&backend).await;
                 let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
                 let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
                 // Without the second write the first and the third look like one log.
                 for (number, write) in (1..).zip([ready(1, 0..6, 2), ready(2, 3..5, 2), ready(2, 5..6, 2)]) {
                     recovered.log.write(&log, number, &write);
-                    host.sleep(Duration::from_millis(5)).await;
+                    backend.sleep(Duration::from_millis(5)).await;
                 }
                 if then_checkpoint {
                     let entries = [ready(1, 0..3, 0), ready(2, 3..6, 0)].map(|write| write.entries).concat();
@@ -206,8 +206,8 @@ fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follo
                 writer.await.expect("sound");
             });
             strike(&world, &hit);
-            run(&world, 2, move |host| async move {
-                let (recovered, writer) = opened(&host).await;
+            run(&world, 2, move |backend| async move {
+                let (recovered, writer) = opened(&backend).await;
                 assert_eq!(recovered.groups[0].restored.is_some(), then_checkpoint);
                 recovered.log.close();
                 writer.await.expect("sound");

@@ -4,7 +4,7 @@ use super::support::{DIR, SEED, batch, batches, empty, roll, run, spec};
 use crate::segment::active::ActiveSegment;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
-use flumen_io::mem::{MemHost, MemWorld};
+use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_model::Code;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
 
@@ -56,7 +56,7 @@ fn the_index_file_has_these_bytes() {
 
 #[test]
 fn the_state_has_these_bytes() {
-    let segments: Segments<MemHost> = empty();
+    let segments: Segments<MemBackend> = empty();
     assert_eq!(hex(&segments.state().encode()), format!("01{}", "00".repeat(43)));
     let mut state = segments.state();
     state.floor = 500;
@@ -76,7 +76,7 @@ fn the_state_has_these_bytes() {
 
 #[test]
 fn a_state_with_given_up_ranges_has_these_bytes() {
-    let segments: Segments<MemHost> = empty();
+    let segments: Segments<MemBackend> = empty();
     let mut state = segments.state();
     (state.end_offset, state.covered) = (1008, (13, 3));
     state.lost.add(900, 907);
@@ -117,15 +117,15 @@ fn a_file_holds_the_batches_verbatim_and_nothing_between() {
     let world = MemWorld::new();
     let all = batches(5, 300, 2000, true);
     let pushed = all.clone();
-    run(&world, 1, move |host| async move {
+    run(&world, 1, move |backend| async move {
         let segments = empty();
         for batch in pushed {
             segments.push(batch);
-            segments.spread(&host, true, roll(250_000)).await.expect("space");
+            segments.spread(&backend, true, roll(250_000)).await.expect("space");
         }
         // Rolls once more, so that all but this one are sealed.
         segments.push(batch(9_999, 1 << 40, 1, 0, 0));
-        segments.spread(&host, true, roll(1)).await.expect("space");
+        segments.spread(&backend, true, roll(1)).await.expect("space");
     });
     let mut stored = Vec::new();
     let mut base_offsets = Vec::new();
@@ -155,12 +155,12 @@ fn whole_index_blocks_are_written_as_they_fill_and_left_alone() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..150).map(|i| batch(i + 1, i, 1, 60_000, i as i64)).collect();
     let (old, new) = (all[..100].to_vec(), all[100..].to_vec());
-    let state = run(&world, 1, move |host| async move {
+    let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         old.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&host, true, roll(1 << 30)).await.expect("space");
+        segments.spread(&backend, true, roll(1 << 30)).await.expect("space");
         let state = segments.state();
-        segments.sync(&host).await.expect("sound");
+        segments.sync(&backend).await.expect("sound");
         let active = state.active.as_ref().expect("spread");
         assert_eq!((active.index_blocks, active.entries.len()), (1, 91 - 64));
         state.encode()
@@ -170,12 +170,12 @@ fn whole_index_blocks_are_written_as_they_fill_and_left_alone() {
     assert_eq!(before.len(), 2 * BLOCK_BYTES, "header and one block");
     world.crash(1);
     let restored = state.clone();
-    run(&world, 2, move |host| async move {
+    run(&world, 2, move |backend| async move {
         let segments = Segments::restore(spec(), &SegmentsState::decode(restored).expect("intact"));
         new.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&host, true, roll(1 << 30)).await.expect("space");
+        segments.spread(&backend, true, roll(1 << 30)).await.expect("space");
         segments.push(batch(9_999, 150, 1, 0, 0));
-        segments.spread(&host, true, roll(1)).await.expect("space");
+        segments.spread(&backend, true, roll(1)).await.expect("space");
     });
     let after = world.read_file(&path).expect("there");
     let chunks = (150 * all[0].bytes.len()).div_ceil(CHUNK_BYTES);

@@ -5,46 +5,46 @@ use super::support::{
 };
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
-use flumen_io::mem::{DiskOp, MemHost, MemWorld};
+use flumen_io::mem::{DiskOp, MemBackend, MemWorld};
 use flumen_model::{Code, Error, Offset};
 use std::path::{Path, PathBuf};
 
 /// Stores the batches in a new world and checkpoints them; the state.
 fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     let all = all.to_vec();
-    run(world, 1, move |host| async move {
+    run(world, 1, move |backend| async move {
         let segments = empty();
         all.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&host, true, roll(segment_bytes)).await.expect("space");
+        segments.spread(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(&host).await.expect("a sound disk");
+        segments.sync(&backend).await.expect("a sound disk");
         state
     })
 }
 
-fn restore(state: &Bytes) -> Segments<MemHost> {
+fn restore(state: &Bytes) -> Segments<MemBackend> {
     Segments::restore(spec(), &SegmentsState::decode(state.clone()).expect("intact"))
 }
 
 /// Reads all batch by batch: each is right, or an error. And what a check says.
-async fn look_on(host: &MemHost, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
+async fn look_on(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
     let segments = restore(state);
     let mut errors = Vec::new();
     for batch in all {
         let (from, end) = (Offset(batch.base_offset), segments.end_offset());
-        match segments.read(host, &budget(), from, end, 1).await {
+        match segments.read(backend, &budget(), from, end, 1).await {
             Ok(got) => check_read(all, from.0, end.0, 1, &got),
             Err(error) => errors.push(error),
         }
     }
     let mut found = Found::default();
-    segments.verify(host, &budget(), &mut found).await;
+    segments.verify(backend, &budget(), &mut found).await;
     (errors, found)
 }
 
 fn look(world: &MemWorld, state: &Bytes, all: &[BatchRef]) -> (Vec<Error>, Found) {
     let (state, all) = (state.clone(), all.to_vec());
-    run(world, 2, move |host| async move { look_on(&host, &state, &all).await })
+    run(world, 2, move |backend| async move { look_on(&backend, &state, &all).await })
 }
 
 fn file(base_offset: u64, extension: &str) -> PathBuf {
@@ -58,12 +58,12 @@ fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
     let all: Vec<BatchRef> = (0..5).map(|i| batch(i + 1, i, 1, 1_000 + i as usize, i as i64)).collect();
     let state = stored(&world, &all, 4_500);
     assert_eq!(world.files(), [(file(0, "idx"), 3 * 4096), (file(0, "log"), 2 * 4096)]);
-    run(&world, 2, move |host| async move {
+    run(&world, 2, move |backend| async move {
         for (path, size) in outside().files() {
             for position in 0..size {
                 outside().corrupt(&path, position, 1 << (position % 8)).expect("there");
                 let mut found = Found::default();
-                restore(&state).verify(&host, &budget(), &mut found).await;
+                restore(&state).verify(&backend, &budget(), &mut found).await;
                 let damage = &found.damages[0];
                 let near = damage.position <= position && position < damage.position + 65_536;
                 assert!(damage.file == path && near, "{position} of {}: {damage:?}", path.display());
@@ -74,17 +74,18 @@ fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
                     flip_back();
                     continue;
                 }
-                let (errors, _) = look_on(&host, &state, &all).await;
+                let (errors, _) = look_on(&backend, &state, &all).await;
                 if is_index {
                     assert_eq!(errors, [], "the batches are intact");
-                    let repaired = restore(&state).repair(&host, &budget(), Offset(0)).await.expect("space");
+                    let repaired =
+                        restore(&state).repair(&backend, &budget(), Offset(0)).await.expect("space");
                     assert_eq!(repaired.lost, []);
                 } else {
                     assert_eq!(errors.len(), 4, "nothing of the chunk is served");
                     assert!(errors.iter().all(|error| error.code == Code::Corrupt));
                     flip_back();
                 }
-                let (errors, found) = look_on(&host, &state, &all).await;
+                let (errors, found) = look_on(&backend, &state, &all).await;
                 assert_eq!((errors, found.damages), (vec![], vec![]), "{position} of {}", path.display());
             }
         }
@@ -133,15 +134,16 @@ fn a_read_ends_before_damage_and_the_next_one_fails() {
     let all: Vec<BatchRef> = (0..100).map(|i| batch(i + 1, i, 1, 4_000, 0)).collect();
     let state = stored(&world, &all, 10 << 20);
     world.corrupt(file(0, "log"), 2 * 65_536, 1).expect("there");
-    run(&world, 3, move |host| async move {
+    run(&world, 3, move |backend| async move {
         let segments = restore(&state);
         let end = segments.end_offset();
-        let got = segments.read(&host, &budget(), Offset(0), end, 1 << 20).await.expect("up to the damage");
+        let got =
+            segments.read(&backend, &budget(), Offset(0), end, 1 << 20).await.expect("up to the damage");
         check_read(&all, 0, end.0, 1 << 20, &got);
         let bytes: usize = got.iter().map(Bytes::len).sum();
         let next = (bytes / all[0].bytes.len()) as u64;
         assert_eq!(next, 32, "all whole batches of the two good chunks");
-        let error = segments.read(&host, &budget(), Offset(next), end, 1).await.expect_err("damaged");
+        let error = segments.read(&backend, &budget(), Offset(next), end, 1).await.expect_err("damaged");
         assert_eq!(error.code, Code::Corrupt);
     });
 }
@@ -172,10 +174,10 @@ fn a_missing_or_short_file_is_damage_with_its_name_and_others_are_unharmed() {
 
 fn remove(world: &MemWorld, path: &Path) {
     let path = path.to_owned();
-    run(world, 9, move |host| async move {
-        use flumen_io::Host;
-        host.remove_file(&path).await.expect("there");
-        host.sync_dir(path.parent().expect("a directory")).await.expect("there");
+    run(world, 9, move |backend| async move {
+        use flumen_io::IoBackend;
+        backend.remove_file(&path).await.expect("there");
+        backend.sync_dir(path.parent().expect("a directory")).await.expect("there");
     });
 }
 
@@ -223,18 +225,18 @@ fn a_missing_active_file_harms_no_later_batch() {
             Some(len) => world.cut(file(0, "log"), len).expect("there"),
             None => remove(&world, &file(0, "log")),
         }
-        run(&world, 3, move |host| async move {
+        run(&world, 3, move |backend| async move {
             let segments = restore(&state);
             let new: Vec<BatchRef> = (30..90).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.spread(&host, true, roll(1 << 20)).await.expect("new ones go to a new segment");
-            segments.sync(&host).await.expect("a sound disk");
+            segments.spread(&backend, true, roll(1 << 20)).await.expect("new ones go to a new segment");
+            segments.sync(&backend).await.expect("a sound disk");
             segments.evict(usize::MAX);
-            read_all(&host, &segments, &new, 30, 100_000).await;
-            let lost = segments.read(&host, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
+            read_all(&backend, &segments, &new, 30, 100_000).await;
+            let lost = segments.read(&backend, &budget(), Offset(0), Offset(90), 1).await.expect_err(what);
             assert_eq!(lost.code, Code::Corrupt);
             let mut found = Found::default();
-            segments.verify(&host, &budget(), &mut found).await;
+            segments.verify(&backend, &budget(), &mut found).await;
             assert!(found.damages.iter().all(|damage| damage.file == file(0, "log")), "{:?}", found.damages);
             assert!(!found.damages.is_empty(), "{what}");
         });
@@ -251,22 +253,22 @@ fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() 
             None => remove(&world, &file(0, "idx")),
             Some(position) => world.corrupt(file(0, "idx"), position, 4).expect("there"),
         }
-        run(&world, 3, move |host| async move {
+        run(&world, 3, move |backend| async move {
             let segments = restore(&state);
             let mut found = Found::default();
-            segments.verify(&host, &budget(), &mut found).await;
+            segments.verify(&backend, &budget(), &mut found).await;
             assert!(found.damages.iter().all(|damage| damage.in_index) && !found.damages.is_empty());
             assert!(segments.state().active.is_some());
-            read_all(&host, &segments, &all, 0, 300_000).await;
+            read_all(&backend, &segments, &all, 0, 300_000).await;
             assert!(segments.state().active.is_none(), "it was sealed for the index");
             let next = batch(101, 100, 1, 9_000, 0);
             segments.push(next.clone());
-            segments.spread(&host, true, roll(1 << 30)).await.expect("a new segment");
+            segments.spread(&backend, true, roll(1 << 30)).await.expect("a new segment");
             segments.evict(usize::MAX);
             let all = [all, vec![next]].concat();
-            read_all(&host, &segments, &all, 0, 300_000).await;
+            read_all(&backend, &segments, &all, 0, 300_000).await;
             let mut found = Found::default();
-            segments.verify(&host, &budget(), &mut found).await;
+            segments.verify(&backend, &budget(), &mut found).await;
             assert_eq!((found.damages, found.lost), (vec![], vec![]));
         });
     }
@@ -277,11 +279,11 @@ fn a_segment_of_another_partition_is_not_served() {
     let world = MemWorld::new();
     let all: Vec<BatchRef> = (0..30).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
     let state = stored(&world, &all, 100_000);
-    run(&world, 3, move |host| async move {
-        let mut foreign = spec::<MemHost>();
+    run(&world, 3, move |backend| async move {
+        let mut foreign = spec::<MemBackend>();
         foreign.seed ^= 1;
         let segments = Segments::restore(foreign, &SegmentsState::decode(state).expect("intact"));
-        let error = segments.read(&host, &budget(), Offset(0), Offset(30), 1).await.expect_err("foreign");
+        let error = segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("foreign");
         assert!(error.message.contains("belongs to another"), "{error}");
     });
 }
@@ -290,16 +292,16 @@ fn a_segment_of_another_partition_is_not_served() {
 fn a_failed_flush_is_never_retried() {
     let world = MemWorld::new();
     world.fail_next(DiskOp::Sync, ".log");
-    run(&world, 1, |host| async move {
+    run(&world, 1, |backend| async move {
         let segments = empty();
         (0..10).for_each(|i| segments.push(batch(i + 1, i, 1, 7_000, 0)));
-        segments.spread(&host, true, roll(1 << 20)).await.expect("space");
+        segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
         for _ in 0..2 {
-            assert_eq!(segments.sync(&host).await.expect_err("failed").code, Code::LogFailed);
+            assert_eq!(segments.sync(&backend).await.expect_err("failed").code, Code::LogFailed);
         }
         segments.push(batch(11, 10, 1, 7_000, 0));
         assert_eq!(
-            segments.spread(&host, true, roll(1 << 20)).await.expect_err("failed").code,
+            segments.spread(&backend, true, roll(1 << 20)).await.expect_err("failed").code,
             Code::LogFailed
         );
         assert!(segments.state().covered_index() == 11, "the journal still has everything");
@@ -312,27 +314,27 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
     let all = batches(8, 600, 4000, false);
     world.set_space_limit(Some(600 * 1024));
     let pushed = all.clone();
-    let state = run(&world, 1, move |host| async move {
+    let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.iter().for_each(|batch| segments.push(batch.clone()));
         for _ in 0..3 {
-            let error = segments.spread(&host, true, roll(256 * 1024)).await.expect_err("no room");
+            let error = segments.spread(&backend, true, roll(256 * 1024)).await.expect_err("no room");
             assert_eq!(error.code, Code::DiskFull);
         }
         let half: u64 = segments.end_offset().0 / 2;
         segments.evict(usize::MAX);
-        read_all(&host, &segments, &pushed, half, 100_000).await;
+        read_all(&backend, &segments, &pushed, half, 100_000).await;
         let state = segments.state().encode();
-        segments.sync(&host).await.expect("what was written");
+        segments.sync(&backend).await.expect("what was written");
         state
     });
     world.crash(3);
     world.set_space_limit(None);
-    run(&world, 2, move |host| async move {
+    run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        segments.spread(&host, true, roll(256 * 1024)).await.expect("room");
+        segments.spread(&backend, true, roll(256 * 1024)).await.expect("room");
         segments.evict(usize::MAX);
-        read_all(&host, &segments, &all, 0, 100_000).await;
+        read_all(&backend, &segments, &all, 0, 100_000).await;
     });
 }
 
@@ -341,16 +343,20 @@ fn a_segment_that_was_begun_on_a_full_disk_is_no_leftover() {
     let (world, all) = (MemWorld::new(), batches(8, 60, 4000, false));
     world.set_space_limit(Some(32 * 1024));
     let pushed = all.clone();
-    let state = run(&world, 1, move |host| async move {
+    let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        let error = segments.spread(&host, true, roll(1 << 20)).await.expect_err("no room");
+        let error = segments.spread(&backend, true, roll(1 << 20)).await.expect_err("no room");
         assert_eq!(error.code, Code::DiskFull);
-        segments.remove_orphans(&host).await.expect("a sound disk");
-        host.world().set_space_limit(None);
-        segments.spread(&host, true, roll(1 << 20)).await.expect("room");
-        segments.sync(&host).await.expect("a sound disk");
+        segments.remove_orphans(&backend).await.expect("a sound disk");
+        backend.world().set_space_limit(None);
+        segments.spread(&backend, true, roll(1 << 20)).await.expect("room");
+        segments.sync(&backend).await.expect("a sound disk");
         segments.state().encode()
     });
-    run(&world, 2, move |host| async move { read_all(&host, &restore(&state), &all, 0, 100_000).await });
+    run(
+        &world,
+        2,
+        move |backend| async move { read_all(&backend, &restore(&state), &all, 0, 100_000).await },
+    );
 }

@@ -8,7 +8,7 @@ use crate::segment::index_file::block_position;
 use crate::segment::{BatchRef, Segments, SegmentsState};
 use bytes::Bytes;
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::Offset;
 use std::path::Path;
 use std::sync::mpsc::{self, Sender};
@@ -33,10 +33,10 @@ struct Life {
 }
 
 impl Life {
-    async fn live(mut self, host: Recorder) {
-        let segments = self.wake(&host);
-        segments.trim(&host, Offset(self.journal.log_start)).await.expect("boot");
-        segments.remove_orphans(&host).await.expect("boot");
+    async fn live(mut self, backend: Recorder) {
+        let segments = self.wake(&backend);
+        segments.trim(&backend, Offset(self.journal.log_start)).await.expect("boot");
+        segments.remove_orphans(&backend).await.expect("boot");
         let covered = segments.state().covered_index();
         let replay = self.all.partition_point(|batch| batch.index <= covered);
         assert!(replay <= self.journal.pushed, "a checkpoint holds nothing that was not pushed");
@@ -44,21 +44,21 @@ impl Life {
             segments.push(batch.clone());
         }
         for _ in 0..self.steps {
-            self.step(&host, &segments).await;
-            host.yield_now().await;
+            self.step(&backend, &segments).await;
+            backend.yield_now().await;
         }
-        self.check(&host, &segments).await;
+        self.check(&backend, &segments).await;
         self.journal.finished = true;
         self.tell();
     }
 
-    fn wake(&self, host: &Recorder) -> Segments<Recorder> {
+    fn wake(&self, backend: &Recorder) -> Segments<Recorder> {
         match &self.journal.checkpoint {
             None => Segments::empty(spec()),
             Some(bytes) => {
                 let state = SegmentsState::decode(bytes.clone()).expect("a checkpoint is intact");
                 assert_eq!(state.encode(), *bytes);
-                protect(host, &state);
+                protect(backend, &state);
                 Segments::restore(spec(), &state)
             }
         }
@@ -68,7 +68,7 @@ impl Life {
         self.tell.send(self.journal.clone()).expect("the test waits");
     }
 
-    async fn step(&mut self, host: &Recorder, segments: &Segments<Recorder>) {
+    async fn step(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
         let segment_bytes = self.segment_bytes;
         match self.chance.below(12) {
             0..=4 => {
@@ -79,38 +79,38 @@ impl Life {
                 self.journal.pushed = until;
                 self.tell();
             }
-            5 => drop(segments.spread(host, false, roll(segment_bytes)).await.expect("space")),
-            6 => drop(segments.spread(host, true, roll(segment_bytes)).await.expect("space")),
+            5 => drop(segments.spread(backend, false, roll(segment_bytes)).await.expect("space")),
+            6 => drop(segments.spread(backend, true, roll(segment_bytes)).await.expect("space")),
             7 => {
                 segments.evict(self.chance.below(200_000) as usize);
             }
-            8 => self.checkpoint(host, segments).await,
+            8 => self.checkpoint(backend, segments).await,
             9 if self.chance.below(4) == 0 => {
                 let span = segments.end_offset().0 - self.journal.log_start;
                 let all_of_it = self.chance.below(6) == 0;
                 let by = if all_of_it { span } else { self.chance.below(span / 2 + 1) };
                 self.journal.log_start += by;
                 self.tell();
-                segments.trim(host, Offset(self.journal.log_start)).await.expect("deletes");
+                segments.trim(backend, Offset(self.journal.log_start)).await.expect("deletes");
             }
-            _ => self.read(host, segments).await,
+            _ => self.read(backend, segments).await,
         }
     }
 
-    async fn checkpoint(&mut self, host: &Recorder, segments: &Segments<Recorder>) {
-        segments.spread(host, true, roll(self.segment_bytes)).await.expect("space");
+    async fn checkpoint(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
+        segments.spread(backend, true, roll(self.segment_bytes)).await.expect("space");
         let state = segments.state().encode();
-        segments.sync(host).await.expect("a sound disk");
+        segments.sync(backend).await.expect("a sound disk");
         self.journal.checkpoint = Some(state);
         self.tell();
     }
 
-    async fn read(&mut self, host: &Recorder, segments: &Segments<Recorder>) {
+    async fn read(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
         let end = segments.end_offset().0;
         let from = self.journal.log_start + self.chance.below(end - self.journal.log_start + 1);
         let to = from + self.chance.below(end - from + 1);
         let bytes_max = self.chance.below(200_000) as usize;
-        let got = segments.read(host, &budget(), Offset(from), Offset(to), bytes_max).await;
+        let got = segments.read(backend, &budget(), Offset(from), Offset(to), bytes_max).await;
         check_read(
             &self.all[..self.journal.pushed],
             from,
@@ -120,26 +120,26 @@ impl Life {
         );
     }
 
-    async fn check(&self, host: &Recorder, segments: &Segments<Recorder>) {
+    async fn check(&self, backend: &Recorder, segments: &Segments<Recorder>) {
         segments.evict(usize::MAX);
-        read_all(host, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
+        read_all(backend, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
         let mut found = Found::default();
-        segments.verify(host, &budget(), &mut found).await;
+        segments.verify(backend, &budget(), &mut found).await;
         assert_eq!(found.damages, [], "nothing is damaged");
     }
 }
 
 /// What a checkpoint says is on disk is never written again.
-fn protect(host: &Recorder, state: &SegmentsState) {
+fn protect(backend: &Recorder, state: &SegmentsState) {
     let dir = Path::new(DIR);
     for sealed in &state.sealed {
-        host.protect(path(dir, sealed.base_offset, FileKind::Log), u64::MAX);
-        host.protect(path(dir, sealed.base_offset, FileKind::Index), u64::MAX);
+        backend.protect(path(dir, sealed.base_offset, FileKind::Log), u64::MAX);
+        backend.protect(path(dir, sealed.base_offset, FileKind::Index), u64::MAX);
     }
     if let Some(active) = &state.active {
         let indexed = if active.index_blocks > 0 { block_position(active.index_blocks) } else { 0 };
-        host.protect(path(dir, active.base_offset, FileKind::Log), active.spread);
-        host.protect(path(dir, active.base_offset, FileKind::Index), indexed);
+        backend.protect(path(dir, active.base_offset, FileKind::Log), active.spread);
+        backend.protect(path(dir, active.base_offset, FileKind::Index), indexed);
     }
 }
 
@@ -167,7 +167,7 @@ fn survives(seed: u64) {
         if !is_last {
             machine = machine.stop_after_polls(chance.below(500));
         }
-        machine.run(vec![move |host| one.live(Recorder::new(host))]).expect("no deadlock");
+        machine.run(vec![move |backend| one.live(Recorder::new(backend))]).expect("no deadlock");
         journal = told.try_iter().last().unwrap_or(journal);
         assert!(!is_last || journal.finished);
         journal.finished = false;
@@ -215,7 +215,7 @@ fn spread_all(
 ) -> Option<Bytes> {
     let (tell, told) = mpsc::channel();
     let from = checkpoint.clone();
-    let main = move |host| async move {
+    let main = move |backend| async move {
         let segments = match from {
             None => Segments::empty(spec()),
             Some(bytes) => Segments::restore(spec(), &SegmentsState::decode(bytes).expect("intact")),
@@ -223,11 +223,11 @@ fn spread_all(
         let covered = segments.state().covered_index();
         for (i, batch) in all.iter().enumerate().filter(|(_, batch)| batch.index > covered) {
             segments.push(batch.clone());
-            segments.spread(&host, false, roll(200_000)).await.expect("space");
+            segments.spread(&backend, false, roll(200_000)).await.expect("space");
             if i % 100 == 99 {
-                segments.spread(&host, true, roll(200_000)).await.expect("space");
+                segments.spread(&backend, true, roll(200_000)).await.expect("space");
                 let state = segments.state().encode();
-                segments.sync(&host).await.expect("a sound disk");
+                segments.sync(&backend).await.expect("a sound disk");
                 tell.send(state).expect("the test waits");
             }
         }

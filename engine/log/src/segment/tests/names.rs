@@ -16,8 +16,8 @@ fn dir(number: u64) -> String {
 /// of the topic's directory.
 fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
     let world = MemWorld::new();
-    let (states, flushes) = run(&world, seed, move |host| async move {
-        let (host, open_files) = (Recorder::new(host), Rc::new(OpenFiles::new(64)));
+    let (states, flushes) = run(&world, seed, move |backend| async move {
+        let (backend, open_files) = (Recorder::new(backend), Rc::new(OpenFiles::new(64)));
         let mut states = Vec::new();
         for round in rounds {
             let mut begun = Vec::new();
@@ -26,22 +26,22 @@ fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
                     SegmentsSpec { dir: dir(number).into(), seed: SEED, open_files: open_files.clone() };
                 let segments = Segments::empty(spec);
                 batches(number, 20, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-                segments.spread(&host, true, roll(1 << 20)).await.expect("space");
+                segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
                 begun.push((number, segments));
             }
             for (number, segments) in begun {
-                segments.sync(&host).await.expect("sound");
+                segments.sync(&backend).await.expect("sound");
                 states.push((number, segments.state().encode()));
             }
         }
-        (states, host.flushes_of(TOPIC))
+        (states, backend.flushes_of(TOPIC))
     });
     world.crash(seed);
-    run(&world, seed, |host| async move {
+    run(&world, seed, |backend| async move {
         for (number, state) in states {
             let state = SegmentsState::decode(state).expect("intact");
             let segments = Segments::restore(spec_at(&dir(number)), &state);
-            read_all(&host, &segments, &batches(number, 20, 3000, false), 0, 100_000).await;
+            read_all(&backend, &segments, &batches(number, 20, 3000, false), 0, 100_000).await;
         }
     });
     flushes

@@ -2,9 +2,10 @@
 //! no block is ever written twice.
 
 use flumen_io::mem::{
-    MemBuf, MemFile, MemHost, MemListener, MemParts, MemReceiver, MemRxHalf, MemSender, MemStream, MemTxHalf,
+    MemBackend, MemBuf, MemFile, MemListener, MemParts, MemReceiver, MemRxHalf, MemSender, MemStream,
+    MemTxHalf,
 };
-use flumen_io::{Access, Buf, Core, Durability, File, Host, Lock, Mono, PathKind, Space};
+use flumen_io::{Access, Buf, Core, Durability, File, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,14 +25,14 @@ pub(super) type Protected = Rc<RefCell<BTreeMap<PathBuf, u64>>>;
 /// The simulated host, watched.
 #[derive(Clone)]
 pub(super) struct Recorder {
-    inner: MemHost,
+    inner: MemBackend,
     written: Written,
     protected: Protected,
     flushed_dirs: Rc<RefCell<Vec<PathBuf>>>,
 }
 
 impl Recorder {
-    pub(super) fn new(inner: MemHost) -> Recorder {
+    pub(super) fn new(inner: MemBackend) -> Recorder {
         Recorder {
             inner,
             written: Written::default(),
@@ -104,7 +105,7 @@ impl File for RecordedFile {
     }
 }
 
-impl Host for Recorder {
+impl IoBackend for Recorder {
     type File = RecordedFile;
     type Buf = MemBuf;
     type Listener = MemListener;

@@ -3,8 +3,8 @@
 use super::support::{DIR, Found, SEED, batches, budget, empty, read_all, roll, run, spec, spec_at};
 use crate::segment::files::Fault;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, delete_all};
-use flumen_io::Host;
-use flumen_io::mem::{Chance, DiskOp, Faults, MemHost, MemWorld};
+use flumen_io::IoBackend;
+use flumen_io::mem::{Chance, DiskOp, Faults, MemBackend, MemWorld};
 use flumen_model::{Code, Error, Offset, UnixMillis};
 use std::cell::Cell;
 use std::io;
@@ -17,11 +17,11 @@ use tracing::{Event, Metadata, Subscriber};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Spreads and flushes some batches in a task of its own.
-async fn spread_all(host: &MemHost, segments: &Rc<Segments<MemHost>>) {
-    let (host, segments) = (host.clone(), segments.clone());
-    let spread = host.clone().spawn(async move {
-        segments.spread(&host, true, roll(100_000)).await?;
-        segments.sync(&host).await
+async fn spread_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
+    let (backend, segments) = (backend.clone(), segments.clone());
+    let spread = backend.clone().spawn(async move {
+        segments.spread(&backend, true, roll(100_000)).await?;
+        segments.sync(&backend).await
     });
     spread.await.expect("it only waits");
 }
@@ -39,30 +39,30 @@ fn a_file_of_another_user_is_no_damage() {
 fn writing_waits_for_a_descriptor_and_everything_is_durable_then() {
     let world = MemWorld::new();
     let (all, again) = (batches(1, 200, 3000, false), batches(1, 200, 3000, false));
-    let state = run(&world, 1, |host| async move {
+    let state = run(&world, 1, |backend| async move {
         let segments = Rc::new(empty());
         all.into_iter().for_each(|batch| segments.push(batch));
-        host.world().set_descriptors_max(0);
-        let later = host.clone();
-        drop(host.spawn(async move {
+        backend.world().set_descriptors_max(0);
+        let later = backend.clone();
+        drop(backend.spawn(async move {
             later.sleep(MINUTE).await;
             assert_eq!(later.world().files(), [], "nothing can be opened");
             later.world().set_descriptors_max(2);
         }));
-        spread_all(&host, &segments).await;
+        spread_all(&backend, &segments).await;
         segments.state().encode()
     });
     world.set_descriptors_max(usize::MAX);
     world.crash(1);
-    run(&world, 2, |host| async move {
+    run(&world, 2, |backend| async move {
         let state = crate::segment::SegmentsState::decode(state).expect("intact");
-        read_all(&host, &Segments::restore(spec(), &state), &again, 0, 100_000).await;
+        read_all(&backend, &Segments::restore(spec(), &state), &again, 0, 100_000).await;
     });
 }
 
 #[test]
 fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_opens_more_later() {
-    run(&MemWorld::new(), 1, |host| async move {
+    run(&MemWorld::new(), 1, |backend| async move {
         let open_files = Rc::new(OpenFiles::new(64));
         let partition = |number: u64| {
             let dir = format!("/data/t/topic/{number}").into();
@@ -72,65 +72,65 @@ fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_op
             segments
         };
         let all: Vec<_> = (0..40).map(partition).collect();
-        host.world().set_descriptors_max(12);
+        backend.world().set_descriptors_max(12);
         for segments in &all {
-            spread_all(&host, segments).await;
+            spread_all(&backend, segments).await;
             segments.evict(usize::MAX);
         }
         for (number, segments) in (0..).zip(&all) {
-            read_all(&host, segments, &batches(number, 60, 3000, false), 0, 100_000).await;
+            read_all(&backend, segments, &batches(number, 60, 3000, false), 0, 100_000).await;
         }
-        host.world().set_descriptors_max(usize::MAX);
+        backend.world().set_descriptors_max(usize::MAX);
         let read = async || {
             for (number, segments) in (0..).zip(&all) {
-                read_all(&host, segments, &batches(number, 60, 3000, false), 0, 100_000).await;
+                read_all(&backend, segments, &batches(number, 60, 3000, false), 0, 100_000).await;
             }
-            host.world().descriptors()
+            backend.world().descriptors()
         };
         assert!(read().await <= 16, "others may still need them");
-        host.sleep(MINUTE).await;
-        open_files.recover(host.now());
+        backend.sleep(MINUTE).await;
+        open_files.recover(backend.now());
         assert!(read().await > 30, "the shortage is over");
     });
 }
 
 #[test]
 fn a_reader_without_a_descriptor_is_told_to_ask_again_and_nothing_is_taken_for_damage() {
-    run(&MemWorld::new(), 1, |host| async move {
+    run(&MemWorld::new(), 1, |backend| async move {
         let written = Rc::new(empty());
         let all = batches(2, 200, 3000, false);
         all.iter().for_each(|batch| written.push(batch.clone()));
-        spread_all(&host, &written).await;
+        spread_all(&backend, &written).await;
         let segments = Segments::restore(spec(), &written.state());
         drop(written);
-        let before = host.world().written();
-        host.world().set_descriptors_max(0);
+        let before = backend.world().written();
+        backend.world().set_descriptors_max(0);
         let (budget, end) = (budget(), segments.end_offset());
-        let read = segments.read(&host, &budget, Offset(0), end, 100_000).await.map(drop);
+        let read = segments.read(&backend, &budget, Offset(0), end, 100_000).await.map(drop);
         let found =
-            segments.offset_for_time(&host, &budget, Offset(0), UnixMillis(1_000_500)).await.map(drop);
+            segments.offset_for_time(&backend, &budget, Offset(0), UnixMillis(1_000_500)).await.map(drop);
         for refused in [read, found] {
             let error = refused.expect_err("no file can be opened");
             assert_eq!(error.code, Code::ReadFailed, "{error}");
         }
-        assert_eq!(segments.find_rot(&host, &budget, Offset(0)).await, None);
-        host.world().set_descriptors_max(usize::MAX);
-        read_all(&host, &segments, &all, 0, 100_000).await;
-        assert_eq!(host.world().written(), before, "no index was made anew");
+        assert_eq!(segments.find_rot(&backend, &budget, Offset(0)).await, None);
+        backend.world().set_descriptors_max(usize::MAX);
+        read_all(&backend, &segments, &all, 0, 100_000).await;
+        assert_eq!(backend.world().written(), before, "no index was made anew");
     });
 }
 
 #[test]
 fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
-    run(&MemWorld::new(), 1, |host| async move {
+    run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(empty());
         batches(3, 300, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-        spread_all(&host, &segments).await;
+        spread_all(&backend, &segments).await;
         let mut faults = Faults::default();
         faults.disk.exhausted_open = Chance::per_million(700_000).on(&[DIR]);
-        host.world().set_faults(faults);
+        backend.world().set_faults(faults);
         let mut found = Found::default();
-        segments.verify(&host, &budget(), &mut found).await;
+        segments.verify(&backend, &budget(), &mut found).await;
         assert_eq!(found.damages, []);
         assert!(found.read_bytes > 300_000, "everything was read");
     });
@@ -138,16 +138,16 @@ fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
 
 #[test]
 fn a_failed_flush_of_names_fails_every_partition_of_the_shard() {
-    run(&MemWorld::new(), 1, |host| async move {
+    run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(Segments::empty(spec_at("/data/t/topic/0")));
         batches(4, 50, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-        spread_all(&host, &segments).await;
-        host.create_dir_all(Path::new("/data/t/gone")).await.expect("made");
-        host.world().fail_next(DiskOp::Sync, "trash");
+        spread_all(&backend, &segments).await;
+        backend.create_dir_all(Path::new("/data/t/gone")).await.expect("made");
+        backend.world().fail_next(DiskOp::Sync, "trash");
         let files = &segments.spec.open_files;
-        let deleted = delete_all(&host, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
+        let deleted = delete_all(&backend, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
         assert_eq!(deleted.expect_err("it is not durable").code, Code::LogFailed);
-        let spread = segments.spread(&host, true, roll(100_000)).await;
+        let spread = segments.spread(&backend, true, roll(100_000)).await;
         assert_eq!(spread.expect_err("nobody knows which names are on disk").code, Code::LogFailed);
     });
 }
@@ -180,22 +180,22 @@ impl Subscriber for Ear {
 
 #[test]
 fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
-    let life = |host: MemHost| async move {
+    let life = |backend: MemBackend| async move {
         let segments = Rc::new(empty());
         let files = segments.spec.open_files.clone();
         batches(5, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-        host.world().set_descriptors_max(0);
-        let later = host.clone();
-        drop(host.spawn(async move {
+        backend.world().set_descriptors_max(0);
+        let later = backend.clone();
+        drop(backend.spawn(async move {
             later.sleep(10 * MINUTE).await;
             later.world().set_descriptors_max(usize::MAX);
         }));
-        spread_all(&host, &segments).await;
-        files.recover(host.now());
+        spread_all(&backend, &segments).await;
+        files.recover(backend.now());
         assert_eq!(SAID.get(), 1, "hundreds of tries, one line");
-        host.sleep(MINUTE).await;
-        files.recover(host.now());
-        files.recover(host.now());
+        backend.sleep(MINUTE).await;
+        files.recover(backend.now());
+        files.recover(backend.now());
         assert_eq!(SAID.get(), 2);
     };
     tracing::subscriber::with_default(Ear, || run(&MemWorld::new(), 1, life));

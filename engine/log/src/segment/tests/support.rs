@@ -3,8 +3,8 @@
 use crate::RollLimits;
 use crate::segment::{BatchRef, OpenFiles, ReadBudget, SegmentDamage, Segments, SegmentsSpec, Visitor};
 use bytes::Bytes;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
-use flumen_io::{Host, Machine};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
+use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::{Offset, UnixMillis};
 use std::cell::RefCell;
@@ -105,28 +105,28 @@ pub(super) fn outside() -> MemWorld {
 pub(super) fn run<T, M, F>(world: &MemWorld, seed: u64, main: M) -> T
 where
     T: Send + 'static,
-    M: FnOnce(MemHost) -> F + Send + 'static,
+    M: FnOnce(MemBackend) -> F + Send + 'static,
     F: Future<Output = T> + 'static,
 {
     let (tx, rx) = mpsc::channel();
     WORLD.set(Some(world.clone()));
-    let main = move |host: MemHost| async move {
-        tx.send(main(host).await).expect("the test waits");
+    let main = move |backend: MemBackend| async move {
+        tx.send(main(backend).await).expect("the test waits");
     };
     MemMachine::new(world.clone(), seed).poll_budget(50_000_000).run(vec![main]).expect("the run ends");
     rx.recv().expect("the main ran to its end")
 }
 
-pub(super) fn spec_at<H: Host>(dir: &str) -> SegmentsSpec<H> {
+pub(super) fn spec_at<B: IoBackend>(dir: &str) -> SegmentsSpec<B> {
     // Few, so that files are closed and opened all the time.
     SegmentsSpec { dir: PathBuf::from(dir), seed: SEED, open_files: Rc::new(OpenFiles::new(3)) }
 }
 
-pub(super) fn spec<H: Host>() -> SegmentsSpec<H> {
+pub(super) fn spec<B: IoBackend>() -> SegmentsSpec<B> {
     spec_at(DIR)
 }
 
-pub(super) fn empty<H: Host>() -> Segments<H> {
+pub(super) fn empty<B: IoBackend>() -> Segments<B> {
     Segments::empty(spec())
 }
 
@@ -186,9 +186,9 @@ pub(super) fn check_read(all: &[BatchRef], from: u64, end: u64, bytes_max: usize
 }
 
 /// Reads everything from `from` on and checks each part.
-pub(super) async fn read_all<H: Host>(
-    host: &H,
-    segments: &Segments<H>,
+pub(super) async fn read_all<B: IoBackend>(
+    backend: &B,
+    segments: &Segments<B>,
     all: &[BatchRef],
     from: u64,
     bytes_max: usize,
@@ -196,8 +196,10 @@ pub(super) async fn read_all<H: Host>(
     let end = segments.end_offset();
     let mut next = from;
     while next < end.0 {
-        let got =
-            segments.read(host, &budget(), Offset(next), end, bytes_max).await.expect("everything is intact");
+        let got = segments
+            .read(backend, &budget(), Offset(next), end, bytes_max)
+            .await
+            .expect("everything is intact");
         check_read(all, next, end.0, bytes_max, &got);
         if got.is_empty() {
             break;

@@ -10,7 +10,7 @@ use crate::segment::sealed::SealedSegment;
 use crate::segment::seed::SegmentSeed;
 use crate::segment::segments::Segments;
 use crate::segment::view::View;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::Result;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::CHUNK_BYTES;
@@ -26,7 +26,7 @@ pub(super) fn may_match(max_timestamp: i64, matches: super::Matches<'_>) -> bool
     matches(max_timestamp) || max_timestamp == UNTOLD
 }
 
-impl<H: Host> Segments<H> {
+impl<B: IoBackend> Segments<B> {
     /// Whether there is a segment without a time that nobody has looked at.
     pub fn has_untold_times(&self) -> bool {
         let inner = self.inner();
@@ -40,33 +40,33 @@ impl<H: Host> Segments<H> {
     ///
     /// # Errors
     /// `Corrupt` when a segment is damaged, or what the disk says. It may be tried again.
-    pub async fn learn_times(&self, host: &H, budget: &ReadBudget) -> Result<()> {
-        self.end_untold(host).await?;
+    pub async fn learn_times(&self, backend: &B, budget: &ReadBudget) -> Result<()> {
+        self.end_untold(backend).await?;
         let untold: Vec<SealedSegment> = {
             let inner = self.inner();
             inner.sealed.iter().filter(|segment| segment.max_timestamp == UNTOLD).copied().collect()
         };
         for segment in untold {
             let view = View::Sealed(segment);
-            let times = match self.times(host, budget, &view).await {
+            let times = match self.times(backend, budget, &view).await {
                 // It was trimmed meanwhile.
                 Err(_) if self.view_of(segment.base_offset).is_none() => continue,
                 times => times?,
             };
-            self.tell_times(host, segment, &times).await?;
+            self.tell_times(backend, segment, &times).await?;
         }
         Ok(())
     }
 
     /// The active segment, when its first batch has no time: it would never be closed for its age. With blocks on disk it is
     /// sealed, and looked at like the others; without, all of it is here.
-    async fn end_untold(&self, host: &H) -> Result<()> {
+    async fn end_untold(&self, backend: &B) -> Result<()> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         let active = self.inner().active.clone().filter(|active| active.first_timestamp == UNTOLD);
         let Some(mut active) = active.filter(|_| !self.inner().retired) else { return Ok(()) };
         if active.spread > 0 {
-            self.seal_active(host).await?;
+            self.seal_active(backend).await?;
             // What other producers told is not the latest time of all.
             if let Some(sealed) = self.inner_mut().sealed.last_mut() {
                 sealed.max_timestamp = UNTOLD;
@@ -83,9 +83,9 @@ impl<H: Host> Segments<H> {
     }
 
     /// The largest timestamp of the batches that start in each chunk.
-    async fn times(&self, host: &H, budget: &ReadBudget, view: &View) -> Checked<Vec<i64>> {
+    async fn times(&self, backend: &B, budget: &ReadBudget, view: &View) -> Checked<Vec<i64>> {
         let mut times = vec![i64::MIN; view.entry_count() as usize];
-        let mut pieces = Pieces::new(self, host, budget, view, 0, view.bytes() as usize);
+        let mut pieces = Pieces::new(self, backend, budget, view, 0, view.bytes() as usize);
         let mut cutter = Cutter::new(0);
         let mut judge = |batch: &BatchView<'_>, position: u64| {
             let time = &mut times[(position / CHUNK_BYTES as u64) as usize];
@@ -100,7 +100,7 @@ impl<H: Host> Segments<H> {
         Ok(times)
     }
 
-    async fn tell_times(&self, host: &H, segment: SealedSegment, times: &[i64]) -> Result<()> {
+    async fn tell_times(&self, backend: &B, segment: SealedSegment, times: &[i64]) -> Result<()> {
         let told = |time: i64| if time == UNTOLD { NONE } else { time };
         let max_timestamp = times.iter().copied().max().map_or(NONE, told);
         let _turn = self.turn.enter(1).await;
@@ -110,11 +110,11 @@ impl<H: Host> Segments<H> {
         let seed = SegmentSeed::new(self.spec.seed, segment.base_offset);
         let mut patch = Patch::new(segment.base_offset);
         for (chunk, &time) in (0..).zip(times) {
-            let entry = self.entry(host, &View::Sealed(segment), chunk).await?;
+            let entry = self.entry(backend, &View::Sealed(segment), chunk).await?;
             patch.entries.push(Some(entry.with_max_timestamp(seed, told(time))));
         }
         let segment = SealedSegment { max_timestamp, ..segment };
-        self.write_patched(host, &segment, &patch).await?;
+        self.write_patched(backend, &segment, &patch).await?;
         self.inner_mut().sealed[place] = segment;
         Ok(())
     }
@@ -127,14 +127,14 @@ mod tests {
     use crate::segment::{BatchRef, OpenFiles, SegmentDamage, SegmentsSpec, Visitor};
     use bytes::Bytes;
     use flumen_io::Machine;
-    use flumen_io::mem::{MemHost, MemMachine, MemWorld};
+    use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
     use flumen_model::batch::{BatchBuilder, Compression, assign, correct_max_timestamp};
     use flumen_model::{Offset, UnixMillis};
 
     const ROLL: RollLimits = RollLimits { segment_bytes: 300_000, segment_ms: u64::MAX };
     const COUNT: u64 = 30;
 
-    fn spec() -> SegmentsSpec<MemHost> {
+    fn spec() -> SegmentsSpec<MemBackend> {
         SegmentsSpec { dir: "/data/t/topic/0".into(), seed: 7, open_files: Rc::new(OpenFiles::new(3)) }
     }
 
@@ -167,24 +167,24 @@ mod tests {
 
     #[test]
     fn what_was_stored_without_a_time_is_found_by_it_and_goes_with_its_age() {
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
             let old = Segments::empty(spec());
             (1..=COUNT).for_each(|number| old.push(untold(number)));
-            old.spread(&host, true, ROLL).await.expect("a sound disk");
+            old.spread(&backend, true, ROLL).await.expect("a sound disk");
             assert!(old.segments() > 3 && old.has_untold_times() && old.max_timestamp().is_none());
             let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
             assert_eq!(old.expired_by_age(cutoff, all), None, "that is the fault");
             // Without a lookup into the batches nothing says where a time is, and still it is found.
-            let find = async |segments: &Segments<MemHost>, time: i64| {
-                let found = segments.offset_for_time(&host, &budget, Offset(0), UnixMillis(time)).await;
+            let find = async |segments: &Segments<MemBackend>, time: i64| {
+                let found = segments.offset_for_time(&backend, &budget, Offset(0), UnixMillis(time)).await;
                 found.expect("it is intact").map(|(offset, time)| (offset.0, time.0))
             };
             assert_eq!(find(&old, 12_500).await, Some((13, 13_000)));
             assert_eq!(find(&old, 1_000 * COUNT as i64 + 1).await, None);
 
             let segments = Segments::restore(spec(), &old.state());
-            segments.learn_times(&host, &budget).await.expect("a sound disk");
+            segments.learn_times(&backend, &budget).await.expect("a sound disk");
             assert!(!segments.has_untold_times());
             assert_eq!(segments.max_timestamp(), Some(UnixMillis(1_000 * COUNT as i64)));
             assert_eq!(find(&segments, 12_500).await, Some((13, 13_000)));
@@ -192,7 +192,7 @@ mod tests {
             assert!((14..=COUNT - 4).contains(&expired.0), "{expired}");
             // Files and state fit together, before and after the checkpoint that a crash may have kept away.
             for state in [old.state(), segments.state()] {
-                Segments::restore(spec(), &state).verify(&host, &budget, &mut Intact).await;
+                Segments::restore(spec(), &state).verify(&backend, &budget, &mut Intact).await;
             }
         };
         MemMachine::new(MemWorld::new(), 5).run(vec![main]).expect("the run ends");
@@ -200,25 +200,25 @@ mod tests {
 
     #[test]
     fn an_active_segment_that_began_without_a_time_is_looked_at_whatever_others_told_since() {
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let mixed = Segments::empty(spec());
             let told = BatchRef { max_timestamp: 2_000, ..untold(2) };
             [untold(1), told, untold(3)].into_iter().for_each(|batch| mixed.push(batch));
-            mixed.spread(&host, true, ROLL).await.expect("a sound disk");
+            mixed.spread(&backend, true, ROLL).await.expect("a sound disk");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(2_000))));
             assert!(mixed.has_untold_times());
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
-            mixed.learn_times(&host, &budget).await.expect("a sound disk");
+            mixed.learn_times(&backend, &budget).await.expect("a sound disk");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(3_000))));
             assert!(!mixed.has_untold_times());
-            mixed.verify(&host, &budget, &mut Intact).await;
+            mixed.verify(&backend, &budget, &mut Intact).await;
         };
         MemMachine::new(MemWorld::new(), 5).run(vec![main]).expect("the run ends");
     }
 
     #[test]
     fn a_few_batches_without_a_time_are_looked_at_in_memory() {
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let small = Segments::empty(spec());
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is needed");
             builder.append(UnixMillis(9_000), None, Some(b"small"), &[]).expect("it fits");
@@ -231,13 +231,13 @@ mod tests {
                 max_timestamp: UNTOLD,
                 bytes,
             });
-            small.spread(&host, true, ROLL).await.expect("a sound disk");
+            small.spread(&backend, true, ROLL).await.expect("a sound disk");
             small
-                .learn_times(&host, &ReadBudget::new(512 * 1024, 128 * 1024))
+                .learn_times(&backend, &ReadBudget::new(512 * 1024, 128 * 1024))
                 .await
                 .expect("nothing to read");
             assert_eq!(small.max_timestamp(), Some(UnixMillis(9_000)));
-            assert!(host.list_dir("/data".as_ref()).await.is_err(), "no file was made for it");
+            assert!(backend.list_dir("/data".as_ref()).await.is_err(), "no file was made for it");
         };
         MemMachine::new(MemWorld::new(), 5).run(vec![main]).expect("the run ends");
     }

@@ -53,8 +53,9 @@ fn seven_nodes_can_form_a_cluster_and_a_block_that_names_more_is_none() {
 
 /// What joining says, after a power loss.
 fn joined(world: &MemWorld, cluster: Uuid, member: Member) -> Result<()> {
-    let join =
-        move |host: MemHost| async move { Superblock::join(&host, Path::new(DIR), cluster, &member).await };
+    let join = move |backend: MemBackend| async move {
+        Superblock::join(&backend, Path::new(DIR), cluster, &member).await
+    };
     let said = on(MemMachine::new(world.clone(), 1), join).expect("it ends");
     world.crash(1);
     said
@@ -111,8 +112,8 @@ fn a_crash_while_a_directory_joins_leaves_it_out_or_in_and_it_joins_again() {
     let (mut out, mut within) = (0, 0);
     for seed in 0..200 {
         let world = stored(seed % 5);
-        let join = |host: MemHost| async move {
-            Superblock::join(&host, Path::new(DIR), CLUSTER, &member()).await.expect("a sound disk");
+        let join = |backend: MemBackend| async move {
+            Superblock::join(&backend, Path::new(DIR), CLUSTER, &member()).await.expect("a sound disk");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, join).is_some();

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use flumen_bench::cluster::{Member, Members};
 use flumen_engine::inspect;
 use flumen_engine::metadata::MetadataView;
-use flumen_io::{Host, Machine};
+use flumen_io::{IoBackend, Machine};
 use flumen_log::segment::ReadBudget;
 use flumen_log::superblock::Superblock;
 use flumen_model::batch::Batches;
@@ -27,7 +27,7 @@ pub(super) struct Processes {
     pub(super) program: PathBuf,
     pub(super) journal_mib: u32,
     /// The host that they run on; none is the best one.
-    pub(super) host: Option<String>,
+    pub(super) backend: Option<String>,
 }
 
 /// A run of whole batches, with its topic and partition.
@@ -40,7 +40,7 @@ impl Members for Processes {
         command.arg("--set").arg(format!("journal_bytes={}MiB", self.journal_mib));
         // All nodes share the machine with the load.
         command.args(["--set", "spin_us=0"]);
-        command.args(self.host.iter().flat_map(|host| ["--host", host]));
+        command.args(self.backend.iter().flat_map(|backend| ["--host", backend]));
         let form: Vec<String> = member.form.iter().map(|(number, at)| format!("{number}={at}")).collect();
         let join: Vec<String> = member.join.iter().map(ToString::to_string).collect();
         if !form.is_empty() {
@@ -58,8 +58,8 @@ impl Members for Processes {
     fn read(&self, data: &Path, take: &mut dyn FnMut(&str, u32, &[u8])) -> Result<()> {
         let (machine, data) = (machine::of_tool(true)?, data.to_path_buf());
         let (say, hear) = sync_channel(RUNS_MAX);
-        let main = move |host| async move {
-            if let Err(error) = hand_out(&host, &data, &say).await {
+        let main = move |backend| async move {
+            if let Err(error) = hand_out(&backend, &data, &say).await {
                 let _ = say.send(Err(error));
             }
         };
@@ -75,14 +75,14 @@ impl Members for Processes {
 }
 
 /// Reads what a directory has of every partition, from the log start up to what is known to be committed.
-async fn hand_out<H: Host>(host: &H, data: &Path, say: &SyncSender<Result<Run>>) -> Result<()> {
+async fn hand_out<B: IoBackend>(backend: &B, data: &Path, say: &SyncSender<Result<Run>>) -> Result<()> {
     let nothing = || Error::new(Code::InvalidRequest, format!("{} holds no node", data.display()));
-    let (superblock, _) = Superblock::read(host, data).await?.ok_or_else(nothing)?;
+    let (superblock, _) = Superblock::read(backend, data).await?.ok_or_else(nothing)?;
     let limits = Limits::production();
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     let mut view = MetadataView::default();
     for shard in (0..superblock.shards).map(ShardId) {
-        let found = inspect(host, shard_spec(data, &superblock, shard, &limits)).await?;
+        let found = inspect(backend, shard_spec(data, &superblock, shard, &limits)).await?;
         if shard.0 == 0 {
             view = found.view.clone();
         }
@@ -93,7 +93,7 @@ async fn hand_out<H: Host>(host: &H, data: &Path, say: &SyncSender<Result<Run>>)
             };
             let (mut from, end) = (log.log_start(), log.high_watermark());
             while from < end {
-                let runs = segments.read(host, &budget, from, end, RUN_BYTES).await?;
+                let runs = segments.read(backend, &budget, from, end, RUN_BYTES).await?;
                 let last = runs.last().and_then(|run| Batches::new(run).last());
                 let Some(last) = last else { break };
                 from = last.next_offset();

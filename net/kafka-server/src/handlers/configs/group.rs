@@ -11,7 +11,7 @@ use flumen_engine::groups::{
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::positions::SubscriptionName;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Result};
 
@@ -21,7 +21,7 @@ fn shown(key: &str, own: Option<String>, default: (String, SettingType), about: 
     Shown { name: key.to_owned(), setting_type: default.1, values, about, read_only: false }
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// All settings, as they are for a group.
     pub(super) async fn group_settings(&self, name: &str) -> Result<Vec<Shown>> {
         let (consumer, share) =

@@ -5,7 +5,7 @@ use crate::code_on;
 use crate::connection::Connection;
 use crate::handlers::text;
 use flumen_engine::groups::ListGroups;
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::list_config_resources_response::ConfigResource;
 use flumen_kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use flumen_kafka::{Api, codes};
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(in crate::handlers) async fn list_config_resources(
         &self,
         request: ListConfigResourcesRequest,

@@ -5,7 +5,7 @@ use super::{Alteration, Shown};
 use crate::connection::Connection;
 use flumen_cores::ChangeMetadata;
 use flumen_engine::metadata::{Node, Reshape, Side};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Error, NodeId, Result};
 
@@ -28,7 +28,7 @@ pub(super) fn settings(node: &Node) -> impl Iterator<Item = Shown> {
     })
 }
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     pub(super) async fn alter_broker(&self, asked: Alteration) -> Result<()> {
         let read_only = || {
             Error::new(

@@ -5,12 +5,12 @@ use crate::connection::Connection;
 use crate::share_session::ShareSession;
 use flumen_cores::ShareWish;
 use flumen_engine::shares::{Share, Start, Terms};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
 use flumen_model::{GroupId, Result, ShardId};
 use std::time::Duration;
 
-impl<H: Host> Connection<H> {
+impl<B: IoBackend> Connection<B> {
     /// Opens the share group at the log start of an added partition, unless it is open there. Does nothing for other partitions.
     pub(super) async fn open_if_added(
         &self,

@@ -2,7 +2,7 @@
 
 use crate::common::kafka::{KafkaClient, name, text};
 use crate::three::{FAILOVER_MOST, SECOND, on_three, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::Api;
 use flumen_kafka::messages::describe_configs_request::DescribeConfigsResource;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -64,10 +64,10 @@ fn the_session_timeout_of_a_group_is_set_before_it_exists_and_survives_a_failove
         let request = FindCoordinatorRequest::default().with_key(text("g"));
         let found: FindCoordinatorResponse = client.ask_in(Api::FindCoordinator, 3, &request).await;
         three.kill(found.node_id.0);
-        three.host.sleep(60 * SECOND).await;
+        three.backend.sleep(60 * SECOND).await;
         let client = three.client(three.alive()[0]).await;
         assert_eq!((setting(&client, SESSION).await, members(&client).await), (("70000".into(), 8), 1));
-        three.host.sleep(10 * SECOND + FAILOVER_MOST).await;
+        three.backend.sleep(10 * SECOND + FAILOVER_MOST).await;
         assert_eq!(members(&client).await, 0);
 
         assert_eq!(alter(&client, "g", &[(SESSION, None)]).await, 0);

@@ -3,7 +3,7 @@
 use super::group_settings::{SESSION, alter};
 use crate::common::kafka::{KafkaClient, name};
 use crate::three::{FAILOVER_MOST, on_three, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 
@@ -26,7 +26,7 @@ fn the_quorum_is_described_with_its_leader_and_how_far_each_voter_is() {
         assert_eq!(quorum(&client, 2, "orders").await.error_code, codes::UNKNOWN_TOPIC_OR_PARTITION);
         let before = leaders.pop().unwrap();
         three.kill(before.leader_id.0);
-        three.host.sleep(FAILOVER_MOST).await;
+        three.backend.sleep(FAILOVER_MOST).await;
         three.make(topic("orders", 1, 1, &[])).await;
 
         let client = three.client(three.alive()[0]).await;

@@ -2,7 +2,7 @@
 
 use crate::common::kafka::{KafkaClient, name};
 use crate::three::{SECOND, Three, on_three, topic};
-use flumen_io::Host;
+use flumen_io::IoBackend;
 use flumen_kafka::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -82,12 +82,12 @@ fn the_id_of_a_deleted_topic_never_deletes_a_new_topic_of_the_same_name() {
 
         // The client's node is paused while the topic is recreated, and then still knows the old one.
         let (at_controller, cluster) = (three.client(controller).await, three.clone());
-        drop(three.host.spawn(async move { cluster.pause(&[follower], SECOND / 2).await }));
+        drop(three.backend.spawn(async move { cluster.pause(&[follower], SECOND / 2).await }));
         assert_eq!(delete(&at_controller, by_id(old)).await, 0);
         let cluster = three.clone();
         let created =
-            three.host.spawn(async move { cluster.create(controller, topic("orders", 1, 3, &[])).await });
-        three.host.sleep(SECOND / 5).await;
+            three.backend.spawn(async move { cluster.create(controller, topic("orders", 1, 3, &[])).await });
+        three.backend.sleep(SECOND / 5).await;
         assert_eq!(delete(&client, by_id(old)).await, codes::UNKNOWN_TOPIC_ID);
         assert_eq!(created.await.0, 0);
         let client = at_controller;

@@ -1,8 +1,8 @@
 //! Disks and clocks of one machine that go wrong while the others are well, and what a judge can ask a disk at any moment.
 
 use super::{BLOCK, ms, open, start, three, write};
-use crate::mem::{Exit, MemCluster, MemHost, MemMachine, MemWorld};
-use crate::{Access, Durability, File, Host, Machine};
+use crate::mem::{Exit, MemBackend, MemCluster, MemMachine, MemWorld};
+use crate::{Access, Durability, File, IoBackend, Machine};
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::path::Path;
@@ -14,32 +14,32 @@ fn one_disk_hangs_or_is_full_and_the_others_go_on() {
     let cluster = MemCluster::new();
     let machines = three(&cluster);
     cluster
-        .run(1, move |host| async move {
+        .run(1, move |backend| async move {
             let written = Rc::new([Cell::new(0), Cell::new(0), Cell::new(0)]);
             let refused = Rc::new(Cell::new(0));
             for (number, machine) in machines.iter().enumerate() {
                 let (written, refused) = (Rc::clone(&written), Rc::clone(&refused));
-                start(machine, move |host| async move {
-                    let file = open(&host, "/f").await;
+                start(machine, move |backend| async move {
+                    let file = open(&backend, "/f").await;
                     for block in 0.. {
-                        match write(&host, &file, block, 1, Durability::Durable).await {
+                        match write(&backend, &file, block, 1, Durability::Durable).await {
                             Ok(()) => written[number].set(written[number].get() + 1),
                             Err(_) => refused.set(refused.get() + 1),
                         }
-                        host.sleep(ms(1)).await;
+                        backend.sleep(ms(1)).await;
                     }
                 });
             }
-            host.sleep(ms(100)).await;
+            backend.sleep(ms(100)).await;
             machines[0].world().hang_disk(Duration::from_secs(1));
             machines[1].world().set_free_space(Some(2 * BLOCK));
             let before = [0, 1, 2].map(|number| written[number].get());
-            host.sleep(ms(900)).await;
+            backend.sleep(ms(900)).await;
             let since = [0, 1, 2].map(|number| written[number].get() - before[number]);
             assert!(since[0] <= 1 && since[1] == 2 && since[2] > 500, "{since:?}");
             assert!(refused.get() > 500);
             machines[1].world().set_free_space(None);
-            host.sleep(ms(1000)).await;
+            backend.sleep(ms(1000)).await;
             assert!((0..3).all(|number| written[number].get() > before[number] + 500));
         })
         .unwrap();
@@ -50,19 +50,20 @@ fn a_disk_is_replaced_by_an_empty_one() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     cluster
-        .run(2, move |host| async move {
-            let main = |host: MemHost| async move {
-                let file = host.open(Path::new("/f"), Access { create_new: true, ..Access::DURABLE }).await;
-                write(&host, &file.unwrap(), 0, 1, Durability::Durable).await.unwrap();
+        .run(2, move |backend| async move {
+            let main = |backend: MemBackend| async move {
+                let file =
+                    backend.open(Path::new("/f"), Access { create_new: true, ..Access::DURABLE }).await;
+                write(&backend, &file.unwrap(), 0, 1, Durability::Durable).await.unwrap();
                 pending::<()>().await;
             };
             let processes = [start(&a, main), start(&b, main)];
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             a.replace_disk();
             assert_eq!(processes.map(|process| process.exit()), [Some(Exit::Killed), None]);
             assert_eq!((a.world().files().len(), b.world().files().len()), (0, 1));
             let again = start(&a, main);
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             assert_eq!((again.exit(), a.world().files().len()), (None, 1));
         })
         .unwrap();
@@ -76,16 +77,21 @@ fn each_machine_has_clocks_of_its_own() {
     faults.clock.core_drift_ppm_most = 100_000;
     c.world().set_faults(faults);
     cluster
-        .run(3, move |host| async move {
+        .run(3, move |backend| async move {
             let read = Rc::new(RefCell::new(Vec::new()));
             a.world().set_wall_clock(-5_000, 0);
             b.world().set_wall_clock(0, 1_000);
             for machine in [&a, &b, &c] {
                 let read = Rc::clone(&read);
-                let process = start(machine, |host| async move {
-                    let (start, wall) = (host.now(), host.wall_ms());
-                    host.sleep(Duration::from_secs(1000)).await;
-                    read.borrow_mut().push((start, host.now().since(start), wall, host.wall_ms() - wall));
+                let process = start(machine, |backend| async move {
+                    let (start, wall) = (backend.now(), backend.wall_ms());
+                    backend.sleep(Duration::from_secs(1000)).await;
+                    read.borrow_mut().push((
+                        start,
+                        backend.now().since(start),
+                        wall,
+                        backend.wall_ms() - wall,
+                    ));
                 });
                 process.ended().await;
             }
@@ -99,7 +105,7 @@ fn each_machine_has_clocks_of_its_own() {
             assert!(read[1].2 - read[0].2 > 1_004_000, "a's wall clock is 5 s late");
             assert!(read[1].0.0.abs_diff(read[0].0.0) > 10_000_000_000_000, "they count from other moments");
             assert!(read.iter().all(|(_, slept, ..)| *slept >= Duration::from_secs(1000)));
-            drop(host);
+            drop(backend);
         })
         .unwrap();
 }
@@ -117,15 +123,15 @@ fn survives(world: &MemWorld, path: &str, block: u64) -> bool {
 
 #[test]
 fn what_is_being_overwritten_with_other_bytes_is_not_durable() {
-    let main = |host: MemHost| async move {
-        let file = open(&host, "/f").await;
-        write(&host, &file, 0, 1, Durability::Durable).await.unwrap();
-        let is_durable = || host.world().is_durable("/f", 0..BLOCK).unwrap();
+    let main = |backend: MemBackend| async move {
+        let file = open(&backend, "/f").await;
+        write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
+        let is_durable = || backend.world().is_durable("/f", 0..BLOCK).unwrap();
         for (byte, meanwhile) in [(1, true), (2, false), (2, true)] {
-            let (task, same) = (host.clone(), file.clone());
+            let (task, same) = (backend.clone(), file.clone());
             let overwrite =
-                host.spawn(async move { write(&task, &same, 0, byte, Durability::Durable).await });
-            host.sleep(Duration::from_micros(10)).await;
+                backend.spawn(async move { write(&task, &same, 0, byte, Durability::Durable).await });
+            backend.sleep(Duration::from_micros(10)).await;
             assert_eq!(is_durable(), meanwhile, "while {byte} is written");
             overwrite.await.unwrap();
             assert!(is_durable());
@@ -139,20 +145,20 @@ fn durable_is_what_every_power_loss_leaves() {
     let (mut sure, mut lost) = (0, 0);
     for seed in 0..12 {
         let world = MemWorld::new();
-        let main = |host: MemHost| async move {
+        let main = |backend: MemBackend| async move {
             let mut path = "/f0".to_owned();
             for step in 1..40 {
-                let file = host.open(Path::new(&path), Access::DURABLE).await.unwrap();
-                let block = host.entropy() % 4;
-                let byte = host.entropy() as u8;
-                match host.entropy() % 8 {
-                    0 | 1 => write(&host, &file, block, byte, Durability::Durable).await.unwrap(),
-                    2 => write(&host, &file, block, byte, Durability::Volatile).await.unwrap(),
+                let file = backend.open(Path::new(&path), Access::DURABLE).await.unwrap();
+                let block = backend.entropy() % 4;
+                let byte = backend.entropy() as u8;
+                match backend.entropy() % 8 {
+                    0 | 1 => write(&backend, &file, block, byte, Durability::Durable).await.unwrap(),
+                    2 => write(&backend, &file, block, byte, Durability::Volatile).await.unwrap(),
                     3 | 4 => file.sync_data().await.unwrap(),
-                    5 => host.sync_dir(Path::new("/")).await.unwrap(),
+                    5 => backend.sync_dir(Path::new("/")).await.unwrap(),
                     6 => {
                         let from = std::mem::replace(&mut path, format!("/f{step}"));
-                        host.rename(Path::new(&from), Path::new(&path)).await.unwrap();
+                        backend.rename(Path::new(&from), Path::new(&path)).await.unwrap();
                     }
                     _ => file.truncate(block * BLOCK).await.unwrap(),
                 }

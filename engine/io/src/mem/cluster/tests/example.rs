@@ -5,9 +5,9 @@
 use super::{BLOCK, PORT, ms, open, receive, start, three, write};
 use crate::local::timeout;
 use crate::mem::{
-    Aim, Chance, ClusterMachine, Faults, Link, MemCluster, MemFile, MemHost, MemProcess, MemStream,
+    Aim, Chance, ClusterMachine, Faults, Link, MemBackend, MemCluster, MemFile, MemProcess, MemStream,
 };
-use crate::{Durability, Host, Listener, Read, Stream};
+use crate::{Durability, IoBackend, Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -18,17 +18,17 @@ use std::time::Duration;
 const HEALING_MOST: Duration = Duration::from_secs(5);
 
 /// Keeps each byte that it is sent in a block of its own, and sends it back when it is durable.
-async fn node(host: MemHost) {
-    let file = open(&host, "/log").await;
-    let listener = host.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
+async fn node(backend: MemBackend) {
+    let file = open(&backend, "/log").await;
+    let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
     while let Ok(stream) = listener.accept().await {
-        drop(host.spawn(serve(host.clone(), file.clone(), stream)));
+        drop(backend.spawn(serve(backend.clone(), file.clone(), stream)));
     }
 }
 
-async fn serve(host: MemHost, file: MemFile, stream: MemStream) {
+async fn serve(backend: MemBackend, file: MemFile, stream: MemStream) {
     while let (Ok(Read::Bytes(1)), byte) = stream.read(BytesMut::with_capacity(1)).await {
-        let written = write(&host, &file, u64::from(byte[0]), byte[0], Durability::Durable).await;
+        let written = write(&backend, &file, u64::from(byte[0]), byte[0], Durability::Durable).await;
         if written.is_err() || stream.write(vec![byte.freeze()]).await.0.is_err() {
             return;
         }
@@ -56,19 +56,19 @@ impl Node {
 }
 
 /// Sends one byte after the other, each until it is acked, over as many connections as it takes.
-async fn client(host: MemHost, node: Rc<Node>) {
+async fn client(backend: MemBackend, node: Rc<Node>) {
     while node.acked.get() < u8::MAX {
-        let Ok(stream) = host.connect(node.machine.address(PORT)).await else {
-            host.sleep(ms(20)).await;
+        let Ok(stream) = backend.connect(node.machine.address(PORT)).await else {
+            backend.sleep(ms(20)).await;
             continue;
         };
         while let Some(byte) = node.acked.get().checked_add(1) {
-            if !matches!(timeout(&host, ms(300), ask(&stream, byte)).await, Ok(Ok(true))) {
+            if !matches!(timeout(&backend, ms(300), ask(&stream, byte)).await, Ok(Ok(true))) {
                 break;
             }
             node.judge(byte);
             node.acked.set(byte);
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
         }
     }
 }
@@ -79,8 +79,8 @@ async fn ask(stream: &MemStream, byte: u8) -> io::Result<bool> {
 }
 
 /// One trouble, drawn from the seed.
-fn trouble(host: &MemHost, cluster: &MemCluster, nodes: &[Rc<Node>]) {
-    let draw = |end: usize| (host.entropy() % end as u64) as usize;
+fn trouble(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
+    let draw = |end: usize| (backend.entropy() % end as u64) as usize;
     let place = draw(nodes.len());
     let (node, other) = (&nodes[place], &nodes[(place + 1) % nodes.len()]);
     let (machine, process) = (&node.machine, node.process.borrow());
@@ -112,11 +112,11 @@ fn trouble(host: &MemHost, cluster: &MemCluster, nodes: &[Rc<Node>]) {
 }
 
 /// Starts the node again whenever it is gone, on the same disk.
-async fn keep_running(host: MemHost, node: Rc<Node>) {
+async fn keep_running(backend: MemBackend, node: Rc<Node>) {
     loop {
         let process = node.process.borrow().clone();
         process.ended().await;
-        host.sleep(ms(50)).await;
+        backend.sleep(ms(50)).await;
         node.process.replace(start(&node.machine, self::node));
     }
 }
@@ -130,18 +130,18 @@ fn heal(cluster: &MemCluster, nodes: &[Rc<Node>]) {
     }
 }
 
-async fn script(host: MemHost, cluster: MemCluster, machines: [ClusterMachine; 3]) {
+async fn script(backend: MemBackend, cluster: MemCluster, machines: [ClusterMachine; 3]) {
     let nodes = machines.map(|machine| {
         let process = RefCell::new(start(&machine, node));
         Rc::new(Node { machine, process, acked: Cell::new(0) })
     });
     for node in &nodes {
-        drop(host.spawn(client(host.clone(), Rc::clone(node))));
-        drop(host.spawn(keep_running(host.clone(), Rc::clone(node))));
+        drop(backend.spawn(client(backend.clone(), Rc::clone(node))));
+        drop(backend.spawn(keep_running(backend.clone(), Rc::clone(node))));
     }
     for _ in 0..10 {
-        host.sleep(ms(host.entropy() % 200)).await;
-        trouble(&host, &cluster, &nodes);
+        backend.sleep(ms(backend.entropy() % 200)).await;
+        trouble(&backend, &cluster, &nodes);
     }
 
     heal(&cluster, &nodes);
@@ -176,7 +176,7 @@ fn three_machines_keep_what_they_acked_and_heal() {
         let (machines, shared) = (three(&cluster), cluster.clone());
         let _last = Last { seed, cluster: cluster.clone() };
         cluster
-            .run(seed, move |host| script(host, shared, machines))
+            .run(seed, move |backend| script(backend, shared, machines))
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
 }

@@ -10,8 +10,8 @@ mod wire;
 use super::{ClusterMachine, MemCluster, MemProcess};
 use crate::mem::fault_tests::net::{receive, send};
 use crate::mem::fault_tests::{open, write};
-use crate::mem::{MemHost, MemStream};
-use crate::{Host, Listener, Read, Stream};
+use crate::mem::{MemBackend, MemStream};
+use crate::{IoBackend, Listener, Read, Stream};
 use bytes::BytesMut;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
@@ -32,16 +32,16 @@ fn three(cluster: &MemCluster) -> [ClusterMachine; 3] {
 /// Runs one main on a machine.
 fn start<F: Future<Output = ()> + 'static>(
     machine: &ClusterMachine,
-    main: impl FnOnce(MemHost) -> F + 'static,
+    main: impl FnOnce(MemBackend) -> F + 'static,
 ) -> MemProcess {
     machine.start(|_| vec![main])
 }
 
 /// Sends back whatever comes, to everybody.
-async fn echo(host: MemHost) {
-    let listener = host.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
+async fn echo(backend: MemBackend) {
+    let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
     while let Ok(stream) = listener.accept().await {
-        drop(host.spawn(async move {
+        drop(backend.spawn(async move {
             while let (Ok(Read::Bytes(_)), back) = stream.read(BytesMut::with_capacity(1024)).await {
                 if stream.write(vec![back.freeze()]).await.0.is_err() {
                     break;
@@ -52,6 +52,6 @@ async fn echo(host: MemHost) {
 }
 
 /// Whether a stream says nothing for a minute.
-async fn is_silent(host: &MemHost, stream: &MemStream) -> bool {
-    crate::local::timeout(host, Duration::from_secs(60), receive(stream, 1)).await.is_err()
+async fn is_silent(backend: &MemBackend, stream: &MemStream) -> bool {
+    crate::local::timeout(backend, Duration::from_secs(60), receive(stream, 1)).await.is_err()
 }

@@ -1,8 +1,8 @@
 //! Processes that are killed, paused and started again, and machines that lose their power, while others go on.
 
 use super::{BLOCK, PORT, echo, is_silent, ms, open, receive, send, start, three, write};
-use crate::mem::{Aim, Exit, MemCluster, MemFile, MemHost, MemListener, MemStream};
-use crate::{Durability, Host, Listener};
+use crate::mem::{Aim, Exit, MemBackend, MemCluster, MemFile, MemListener, MemStream};
+use crate::{Durability, IoBackend, Listener};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -15,35 +15,35 @@ fn a_killed_process_leaves_its_disk_and_its_ports_and_its_peers_learn_of_it() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     let script = cluster.clone();
-    let main = |host: MemHost| async move {
-        let _lock = host.lock(Path::new("/lock")).await.unwrap();
-        let file = open(&host, "/f").await;
-        write(&host, &file, 0, 7, Durability::Volatile).await.unwrap();
-        echo(host).await;
+    let main = |backend: MemBackend| async move {
+        let _lock = backend.lock(Path::new("/lock")).await.unwrap();
+        let file = open(&backend, "/f").await;
+        write(&backend, &file, 0, 7, Durability::Volatile).await.unwrap();
+        echo(backend).await;
     };
     cluster
-        .run(1, move |host| async move {
+        .run(1, move |backend| async move {
             let (first, other) = (start(&a, main), start(&b, echo));
-            host.sleep(ms(10)).await;
-            let quiet = host.connect(a.address(PORT)).await.unwrap();
-            let unread = host.connect(a.address(PORT)).await.unwrap();
-            let spared = host.connect(b.address(PORT)).await.unwrap();
+            backend.sleep(ms(10)).await;
+            let quiet = backend.connect(a.address(PORT)).await.unwrap();
+            let unread = backend.connect(a.address(PORT)).await.unwrap();
+            let spared = backend.connect(b.address(PORT)).await.unwrap();
             send(&quiet, b"hello").await.unwrap();
             assert_eq!(receive(&quiet, 5).await.unwrap(), b"hello");
             first.pause();
             send(&unread, b"nobody reads this").await.unwrap();
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             first.kill();
             assert_eq!((first.exit(), first.ended().await), (Some(Exit::Killed), Exit::Killed));
             assert_eq!(receive(&quiet, 1).await.unwrap(), b"", "the end");
             assert_eq!(receive(&unread, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            let refused = host.connect(a.address(PORT)).await.err().map(|e| e.kind());
+            let refused = backend.connect(a.address(PORT)).await.err().map(|e| e.kind());
             assert_eq!(refused, Some(io::ErrorKind::ConnectionRefused));
             assert_eq!(a.world().read_file("/f").unwrap()[0], 7, "the kernel keeps what was written");
             let again = start(&a, main);
             assert!(script.until(ms(100), || a.world().descriptors() == 1).await);
-            host.sleep(ms(10)).await;
-            host.connect(a.address(PORT)).await.unwrap();
+            backend.sleep(ms(10)).await;
+            backend.connect(a.address(PORT)).await.unwrap();
             send(&spared, b"still there").await.unwrap();
             assert_eq!(receive(&spared, 11).await.unwrap(), b"still there");
             assert_eq!((again.exit(), other.exit()), (None, None));
@@ -56,18 +56,18 @@ fn what_a_process_sent_before_it_was_killed_arrives() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     cluster
-        .run(8, move |host| async move {
+        .run(8, move |backend| async move {
             let server = a.address(PORT);
-            let heard = start(&a, |host| async move {
-                let listener = host.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
+            let heard = start(&a, |backend| async move {
+                let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
                 let stream = listener.accept().await.unwrap();
                 assert_eq!(receive(&stream, 100).await.unwrap(), b"last words");
             });
-            host.sleep(ms(1)).await;
-            let speaks = start(&b, move |host| async move {
-                let stream = host.connect(server).await.unwrap();
+            backend.sleep(ms(1)).await;
+            let speaks = start(&b, move |backend| async move {
+                let stream = backend.connect(server).await.unwrap();
                 send(&stream, b"last words").await.unwrap();
-                host.kill_after(0);
+                backend.kill_after(0);
                 pending::<()>().await;
             });
             assert_eq!((speaks.ended().await, heard.ended().await), (Exit::Killed, Exit::Done));
@@ -83,22 +83,22 @@ fn what_points_at_itself_in_a_dead_process_does_not_keep_its_connections_open() 
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
-        .run(2, move |host| async move {
-            let process = start(&a, |host| async move {
-                let listener = host.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
+        .run(2, move |backend| async move {
+            let process = start(&a, |backend| async move {
+                let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
                 let kept: Rc<Kept> = Rc::default();
                 let stream = listener.accept().await.unwrap();
-                let file = open(&host, "/f").await;
+                let file = open(&backend, "/f").await;
                 kept.borrow_mut().push((stream, file, listener, Rc::clone(&kept) as Rc<dyn Any>));
                 pending::<()>().await;
             });
-            host.sleep(ms(10)).await;
-            let stream = host.connect(a.address(PORT)).await.unwrap();
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
+            let stream = backend.connect(a.address(PORT)).await.unwrap();
+            backend.sleep(ms(10)).await;
             assert_eq!(a.world().descriptors(), 1);
             process.kill();
             assert_eq!(receive(&stream, 1).await.unwrap(), b"");
-            assert!(host.connect(a.address(PORT)).await.is_err());
+            assert!(backend.connect(a.address(PORT)).await.is_err());
             assert_eq!(a.world().descriptors(), 0);
         })
         .unwrap();
@@ -111,20 +111,20 @@ fn each_process_counts_its_cores_from_0_and_ends_with_its_mains() {
     let cores = Rc::new(RefCell::new(Vec::new()));
     let seen = Rc::clone(&cores);
     cluster
-        .run(3, move |host| async move {
+        .run(3, move |backend| async move {
             let main = || {
                 let seen = Rc::clone(&seen);
-                move |host: MemHost| async move {
-                    drop(host.spawn(pending::<()>()));
-                    host.sleep(ms(1)).await;
-                    seen.borrow_mut().push(host.core().0);
+                move |backend: MemBackend| async move {
+                    drop(backend.spawn(pending::<()>()));
+                    backend.sleep(ms(1)).await;
+                    seen.borrow_mut().push(backend.core().0);
                 }
             };
             let processes = machines.map(|machine| machine.start(|_| (0..3).map(|_| main()).collect()));
             for process in processes {
                 assert_eq!(process.ended().await, Exit::Done);
             }
-            host.sleep(ms(1)).await;
+            backend.sleep(ms(1)).await;
         })
         .unwrap();
     cores.borrow_mut().sort_unstable();
@@ -136,29 +136,29 @@ fn a_paused_process_stands_still_while_its_kernel_goes_on() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
-        .run(4, move |host| async move {
+        .run(4, move |backend| async move {
             let ticks = Rc::new(Cell::new(0));
             let counted = Rc::clone(&ticks);
-            let process = start(&a, |host| async move {
-                let _lock = host.lock(Path::new("/lock")).await.unwrap();
-                drop(host.spawn(echo(host.clone())));
+            let process = start(&a, |backend| async move {
+                let _lock = backend.lock(Path::new("/lock")).await.unwrap();
+                drop(backend.spawn(echo(backend.clone())));
                 loop {
-                    host.sleep(ms(1)).await;
+                    backend.sleep(ms(1)).await;
                     counted.set(counted.get() + 1);
                 }
             });
-            host.sleep(ms(20)).await;
-            let open = host.connect(a.address(PORT)).await.unwrap();
+            backend.sleep(ms(20)).await;
+            let open = backend.connect(a.address(PORT)).await.unwrap();
             process.pause();
             let before = ticks.get();
             send(&open, b"taken").await.unwrap();
-            let new = host.connect(a.address(PORT)).await.unwrap();
+            let new = backend.connect(a.address(PORT)).await.unwrap();
             send(&new, b"too").await.unwrap();
-            assert!(is_silent(&host, &open).await && is_silent(&host, &new).await);
+            assert!(is_silent(&backend, &open).await && is_silent(&backend, &new).await);
             assert_eq!(ticks.get(), before);
             for _ in 0..2 {
-                let second = start(&a, |host| async move {
-                    let refused = host.lock(Path::new("/lock")).await.err().map(|e| e.kind());
+                let second = start(&a, |backend| async move {
+                    let refused = backend.lock(Path::new("/lock")).await.err().map(|e| e.kind());
                     assert_eq!(refused, Some(io::ErrorKind::WouldBlock), "it is paused, not gone");
                 });
                 assert_eq!(second.ended().await, Exit::Done);
@@ -166,7 +166,7 @@ fn a_paused_process_stands_still_while_its_kernel_goes_on() {
             process.resume();
             assert_eq!(receive(&open, 5).await.unwrap(), b"taken");
             assert_eq!(receive(&new, 3).await.unwrap(), b"too");
-            host.sleep(ms(20)).await;
+            backend.sleep(ms(20)).await;
             assert!(
                 ticks.get() > before + 10 && ticks.get() < before + 100,
                 "missed ticks are not made up for"
@@ -183,15 +183,15 @@ fn one_machine_loses_its_power_and_what_was_not_durable_while_the_others_keep_ev
         let [a, b, _] = three(&cluster);
         let disks = [a.world().clone(), b.world().clone()];
         cluster
-            .run(seed, move |host| async move {
-                let main = |host: MemHost| async move {
-                    let file = open(&host, "/f").await;
-                    write(&host, &file, 0, 1, Durability::Durable).await.unwrap();
-                    write(&host, &file, 0, 2, Durability::Volatile).await.unwrap();
+            .run(seed, move |backend| async move {
+                let main = |backend: MemBackend| async move {
+                    let file = open(&backend, "/f").await;
+                    write(&backend, &file, 0, 1, Durability::Durable).await.unwrap();
+                    write(&backend, &file, 0, 2, Durability::Volatile).await.unwrap();
                     pending::<()>().await;
                 };
                 let processes = [start(&a, main), start(&b, main)];
-                host.sleep(ms(10)).await;
+                backend.sleep(ms(10)).await;
                 a.cut_power();
                 assert_eq!(processes.map(|process| process.exit()), [Some(Exit::Killed), None]);
             })
@@ -208,21 +208,21 @@ fn peers_hear_nothing_of_a_machine_without_power_and_a_reset_when_it_is_back() {
     let cluster = MemCluster::new();
     let [a, _, _] = three(&cluster);
     cluster
-        .run(6, move |host| async move {
+        .run(6, move |backend| async move {
             start(&a, echo);
-            host.sleep(ms(10)).await;
-            let connect = || host.connect(a.address(PORT));
+            backend.sleep(ms(10)).await;
+            let connect = || backend.connect(a.address(PORT));
             let (idle, busy) = (connect().await.unwrap(), connect().await.unwrap());
             a.cut_power();
-            assert!(is_silent(&host, &idle).await);
+            assert!(is_silent(&backend, &idle).await);
             send(&busy, b"hello?").await.unwrap();
-            assert!(is_silent(&host, &busy).await);
+            assert!(is_silent(&backend, &busy).await);
             let nobody = connect().await.err().map(|e| e.kind());
             assert_eq!(nobody, Some(io::ErrorKind::TimedOut));
             start(&a, echo);
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             assert_eq!(receive(&busy, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            assert!(is_silent(&host, &idle).await, "who says nothing is told nothing");
+            assert!(is_silent(&backend, &idle).await, "who says nothing is told nothing");
             assert_eq!(send(&idle, b"hello?").await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             assert_eq!(receive(&idle, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             let new = connect().await.unwrap();
@@ -238,12 +238,12 @@ fn aims_hit_behind_the_change_that_they_name() {
     let [a, b, c] = three(&cluster);
     let disks = [a.world().clone(), b.world().clone(), c.world().clone()];
     cluster
-        .run(7, move |host| async move {
-            let main = |host: MemHost| async move {
-                let (log, other) = (open(&host, "/log").await, open(&host, "/other").await);
+        .run(7, move |backend| async move {
+            let main = |backend: MemBackend| async move {
+                let (log, other) = (open(&backend, "/log").await, open(&backend, "/other").await);
                 for block in 0..6 {
-                    write(&host, &other, block, 1, Durability::Durable).await.unwrap();
-                    write(&host, &log, block, 1, Durability::Durable).await.unwrap();
+                    write(&backend, &other, block, 1, Durability::Durable).await.unwrap();
+                    write(&backend, &log, block, 1, Durability::Durable).await.unwrap();
                 }
                 pending::<()>().await;
             };
@@ -252,7 +252,7 @@ fn aims_hit_behind_the_change_that_they_name() {
             processes[0].kill_at_change(aim(3));
             let off = b.clone();
             processes[1].at_change(aim(5), move || off.cut_power());
-            host.sleep(ms(100)).await;
+            backend.sleep(ms(100)).await;
             assert_eq!(
                 processes.map(|process| process.exit()),
                 [Some(Exit::Killed), Some(Exit::Killed), None]

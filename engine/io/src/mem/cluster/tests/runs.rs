@@ -2,8 +2,8 @@
 
 use super::{PORT, echo, ms, receive, send, start, three};
 use crate::local::{join2, timeout};
-use crate::mem::{Chance, Faults, MemCluster, MemHost, MemMachine, Outcome};
-use crate::{Host, Machine, Receiver, Sender};
+use crate::mem::{Chance, Faults, MemBackend, MemCluster, MemMachine, Outcome};
+use crate::{IoBackend, Machine, Receiver, Sender};
 use std::cell::Cell;
 use std::future::{Future, pending};
 use std::path::Path;
@@ -23,17 +23,17 @@ fn trace(seed: u64) -> u64 {
     machines[1].world().set_faults(faults);
     let wire = cluster.clone();
     cluster
-        .run(seed, move |host| async move {
+        .run(seed, move |backend| async move {
             for round in 0..10 {
                 let processes = machines.each_ref().map(|machine| start(machine, echo));
-                host.sleep(ms(5)).await;
+                backend.sleep(ms(5)).await;
                 for machine in &machines {
-                    if let Ok(stream) = host.connect(machine.address(PORT)).await {
+                    if let Ok(stream) = backend.connect(machine.address(PORT)).await {
                         let _ = send(&stream, b"hello").await;
-                        let _ = timeout(&host, ms(50), receive(&stream, 5)).await;
+                        let _ = timeout(&backend, ms(50), receive(&stream, 5)).await;
                     }
                 }
-                let hit = (host.entropy() % 3) as usize;
+                let hit = (backend.entropy() % 3) as usize;
                 if round % 2 == 0 {
                     machines[hit].cut_power()
                 } else {
@@ -61,11 +61,11 @@ fn the_story_names_machine_process_and_core() {
     cluster.set_story(true);
     let wire = cluster.clone();
     cluster
-        .run(1, move |host| async move {
+        .run(1, move |backend| async move {
             start(&a, echo).kill();
             start(&a, echo);
-            host.sleep(ms(1)).await;
-            let stream = host.connect(a.address(PORT)).await.unwrap();
+            backend.sleep(ms(1)).await;
+            let stream = backend.connect(a.address(PORT)).await.unwrap();
             send(&stream, b"hello").await.unwrap();
             receive(&stream, 5).await.unwrap();
             wire.isolate(&b);
@@ -86,20 +86,20 @@ fn the_story_names_machine_process_and_core() {
     assert!(crash.contains(" b "), "{crash}");
 }
 
-type Main = Box<dyn FnOnce(MemHost) -> Pin<Box<dyn Future<Output = ()>>>>;
+type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// Three cores that listen and tell the next one once a second that they are there.
 fn idle(machine: &mut MemMachine) -> Vec<Main> {
     let (senders, mut receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| machine.channel::<u64>(4)).unzip();
     receivers.rotate_left(1);
     let main = |(tx, rx)| -> Main {
-        Box::new(move |host| {
+        Box::new(move |backend| {
             Box::pin(async move {
-                let (tx, rx) = join2(host.sender(tx), host.receiver(rx)).await;
-                let port = PORT + host.core().0 as u16;
-                let _listener = host.listen(([0, 0, 0, 0], port).into()).await.unwrap();
-                let ticks = host.clone();
-                drop(host.spawn(async move {
+                let (tx, rx) = join2(backend.sender(tx), backend.receiver(rx)).await;
+                let port = PORT + backend.core().0 as u16;
+                let _listener = backend.listen(([0, 0, 0, 0], port).into()).await.unwrap();
+                let ticks = backend.clone();
+                drop(backend.spawn(async move {
                     loop {
                         ticks.sleep(Duration::from_secs(1)).await;
                         tx.send(1).await.unwrap();
@@ -117,9 +117,9 @@ fn machines_that_are_idle_cost_no_more_than_their_timers() {
     let cluster = MemCluster::new();
     let machines = three(&cluster);
     cluster
-        .run(1, move |host| async move {
+        .run(1, move |backend| async move {
             let processes = machines.map(|machine| machine.start(idle));
-            host.sleep(Duration::from_secs(3600)).await;
+            backend.sleep(Duration::from_secs(3600)).await;
             assert!(processes.iter().all(|process| process.exit().is_none()));
         })
         .unwrap();
@@ -138,9 +138,9 @@ fn a_script_that_waits_for_nothing_is_told_who_waits() {
     assert!(error.contains("a/1 core 0") && error.contains("script core 0"), "{error}");
     assert!(matches!(cluster.last_run().unwrap().outcome, Outcome::Deadlock(_)));
     cluster.set_poll_budget(Some(1000));
-    let endless = cluster.run(2, |host| async move {
+    let endless = cluster.run(2, |backend| async move {
         loop {
-            host.yield_now().await;
+            backend.yield_now().await;
         }
     });
     assert!(endless.unwrap_err().to_string().contains("1000 polls"));
@@ -155,11 +155,11 @@ fn disks_and_time_go_on_in_the_next_run() {
         let (machine, wall) = (a.clone(), Rc::new(Cell::new(0)));
         let told = Rc::clone(&wall);
         cluster
-            .run(seed, move |host| async move {
-                told.set(host.wall_ms());
-                let main = move |host: MemHost| async move {
-                    assert_eq!(host.list_dir(Path::new("/")).await.unwrap().len() as u64, seed);
-                    super::open(&host, &format!("/f{seed}")).await;
+            .run(seed, move |backend| async move {
+                told.set(backend.wall_ms());
+                let main = move |backend: MemBackend| async move {
+                    assert_eq!(backend.list_dir(Path::new("/")).await.unwrap().len() as u64, seed);
+                    super::open(&backend, &format!("/f{seed}")).await;
                 };
                 start(&machine, main).ended().await;
             })

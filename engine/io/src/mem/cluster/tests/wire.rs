@@ -1,15 +1,15 @@
 //! What lies between machines: addresses, cuts, slow ways, resets.
 
 use super::{PORT, echo, is_silent, ms, receive, send, start, three};
-use crate::mem::{Link, MemCluster, MemHost, MemStream};
-use crate::{Host, Listener, Stream};
+use crate::mem::{Link, MemBackend, MemCluster, MemStream};
+use crate::{IoBackend, Listener, Stream};
 use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-async fn refusal(host: &MemHost, address: SocketAddr) -> Option<io::ErrorKind> {
-    host.connect(address).await.err().map(|e| e.kind())
+async fn refusal(backend: &MemBackend, address: SocketAddr) -> Option<io::ErrorKind> {
+    backend.connect(address).await.err().map(|e| e.kind())
 }
 
 async fn answers(stream: &MemStream) -> bool {
@@ -21,26 +21,33 @@ fn a_machine_is_reached_by_its_own_address_alone() {
     let cluster = MemCluster::new();
     let [a, b, c] = three(&cluster);
     cluster
-        .run(1, move |host| async move {
+        .run(1, move |backend| async move {
             start(&a, echo);
             let (own, other) = (b.address(PORT), a.address(PORT));
-            start(&b, move |host| async move {
-                let inner = host.listen(([127, 0, 0, 1], PORT).into()).await.unwrap();
-                let foreign = host.listen(other).await.err().map(|e| e.kind());
+            start(&b, move |backend| async move {
+                let inner = backend.listen(([127, 0, 0, 1], PORT).into()).await.unwrap();
+                let foreign = backend.listen(other).await.err().map(|e| e.kind());
                 assert_eq!(foreign, Some(io::ErrorKind::AddrNotAvailable));
-                assert!(host.connect(inner.local_addr()).await.is_ok(), "the port is another one than a's");
-                assert_eq!(refusal(&host, own).await, Some(io::ErrorKind::ConnectionRefused));
-                let stream = host.connect(other).await.unwrap();
+                assert!(
+                    backend.connect(inner.local_addr()).await.is_ok(),
+                    "the port is another one than a's"
+                );
+                assert_eq!(refusal(&backend, own).await, Some(io::ErrorKind::ConnectionRefused));
+                let stream = backend.connect(other).await.unwrap();
                 assert_eq!(stream.peer_addr(), other);
                 std::future::pending::<()>().await;
             });
-            host.sleep(ms(10)).await;
-            assert!(answers(&host.connect(a.address(PORT)).await.unwrap()).await);
+            backend.sleep(ms(10)).await;
+            assert!(answers(&backend.connect(a.address(PORT)).await.unwrap()).await);
             for nobody in [b.address(PORT), c.address(PORT), ([127, 0, 0, 1], PORT).into()] {
-                assert_eq!(refusal(&host, nobody).await, Some(io::ErrorKind::ConnectionRefused), "{nobody}");
+                assert_eq!(
+                    refusal(&backend, nobody).await,
+                    Some(io::ErrorKind::ConnectionRefused),
+                    "{nobody}"
+                );
             }
             let unknown = ([10, 9, 9, 9], PORT).into();
-            assert_eq!(refusal(&host, unknown).await, Some(io::ErrorKind::TimedOut));
+            assert_eq!(refusal(&backend, unknown).await, Some(io::ErrorKind::TimedOut));
         })
         .unwrap();
 }
@@ -51,19 +58,19 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
     let [a, b, _] = three(&cluster);
     let wire = cluster.clone();
     cluster
-        .run(2, move |host| async move {
+        .run(2, move |backend| async move {
             let (from_a, to_b) = (a.clone(), b.address(PORT));
             start(&b, echo);
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             let cut = wire.clone();
-            let inner = start(&a, move |host| async move {
-                drop(host.spawn(echo(host.clone())));
-                let stream = host.connect(to_b).await.unwrap();
-                let own = host.connect(([127, 0, 0, 1], PORT).into()).await.unwrap();
+            let inner = start(&a, move |backend| async move {
+                drop(backend.spawn(echo(backend.clone())));
+                let stream = backend.connect(to_b).await.unwrap();
+                let own = backend.connect(([127, 0, 0, 1], PORT).into()).await.unwrap();
                 assert!(answers(&stream).await && answers(&own).await);
                 cut.set_link(&b, &from_a, Link::CUT);
                 send(&stream, b"there").await.unwrap();
-                assert!(is_silent(&host, &stream).await);
+                assert!(is_silent(&backend, &stream).await);
                 assert!(answers(&own).await, "a machine reaches itself");
                 cut.heal_links();
                 assert_eq!(
@@ -73,7 +80,7 @@ fn a_one_way_cut_holds_one_direction_until_it_is_healed_and_others_go_on() {
                 );
                 cut.set_link(&from_a, &b, Link::CUT);
                 send(&stream, b"later").await.unwrap();
-                assert!(is_silent(&host, &stream).await);
+                assert!(is_silent(&backend, &stream).await);
                 cut.heal_links();
                 assert_eq!(receive(&stream, 5).await.unwrap(), b"later");
             });
@@ -88,19 +95,19 @@ fn a_connect_into_a_cut_waits_for_the_healing_or_times_out() {
     let [a, _, _] = three(&cluster);
     let wire = cluster.clone();
     cluster
-        .run(3, move |host| async move {
+        .run(3, move |backend| async move {
             start(&a, echo);
-            host.sleep(ms(10)).await;
+            backend.sleep(ms(10)).await;
             wire.isolate(&a);
-            let start = host.now();
-            assert_eq!(refusal(&host, a.address(PORT)).await, Some(io::ErrorKind::TimedOut));
-            assert!(host.now().since(start) >= Duration::from_secs(5));
-            let waits = host.spawn(host.connect(a.address(PORT)));
-            host.sleep(ms(1500)).await;
+            let start = backend.now();
+            assert_eq!(refusal(&backend, a.address(PORT)).await, Some(io::ErrorKind::TimedOut));
+            assert!(backend.now().since(start) >= Duration::from_secs(5));
+            let waits = backend.spawn(backend.connect(a.address(PORT)));
+            backend.sleep(ms(1500)).await;
             wire.heal_links();
             assert!(answers(&waits.await.unwrap()).await);
             wire.set_link(&wire.outside(), &a, Link { refuses: true, ..Link::default() });
-            assert_eq!(refusal(&host, a.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
+            assert_eq!(refusal(&backend, a.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
         })
         .unwrap();
 }
@@ -111,28 +118,29 @@ fn a_slow_way_delays_what_it_brings_and_keeps_its_order() {
     let [a, b, _] = three(&cluster);
     let wire = cluster.clone();
     cluster
-        .run(4, move |host| async move {
+        .run(4, move |backend| async move {
             start(&a, echo);
             start(&b, echo);
-            host.sleep(ms(10)).await;
-            let (slow, fast) = (host.connect(a.address(PORT)).await, host.connect(b.address(PORT)).await);
+            backend.sleep(ms(10)).await;
+            let (slow, fast) =
+                (backend.connect(a.address(PORT)).await, backend.connect(b.address(PORT)).await);
             let (slow, fast) = (slow.unwrap(), fast.unwrap());
             let link = Link { delay: ms(100), spread: ms(50), ..Link::default() };
             wire.set_link(&wire.outside(), &a, link);
-            let begin = host.now();
+            let begin = backend.now();
             for part in [b"one ", b"two ", b"then"] {
                 send(&slow, part).await.unwrap();
             }
-            assert!(answers(&fast).await && host.now().since(begin) < ms(1));
+            assert!(answers(&fast).await && backend.now().since(begin) < ms(1));
             assert_eq!(receive(&slow, 12).await.unwrap(), b"one two then");
-            let passed = host.now().since(begin);
+            let passed = backend.now().since(begin);
             assert!(passed >= ms(100) && passed < ms(152), "{passed:?}");
 
             wire.set_link(&wire.outside(), &a, Link { bytes_per_second: 100_000, ..Link::default() });
-            let begin = host.now();
+            let begin = backend.now();
             slow.write(vec![Bytes::from(vec![1; 50_000])]).await.0.unwrap();
             assert_eq!(receive(&slow, 50_000).await.unwrap().len(), 50_000);
-            let passed = host.now().since(begin);
+            let passed = backend.now().since(begin);
             assert!(passed >= ms(490) && passed < ms(520), "{passed:?}");
         })
         .unwrap();
@@ -144,17 +152,18 @@ fn a_reset_between_two_machines_spares_all_others() {
     let [a, b, _] = three(&cluster);
     let wire = cluster.clone();
     cluster
-        .run(5, move |host| async move {
+        .run(5, move |backend| async move {
             start(&a, echo);
             start(&b, echo);
-            host.sleep(ms(10)).await;
-            let (hit, spared) = (host.connect(a.address(PORT)).await, host.connect(b.address(PORT)).await);
+            backend.sleep(ms(10)).await;
+            let (hit, spared) =
+                (backend.connect(a.address(PORT)).await, backend.connect(b.address(PORT)).await);
             let (hit, spared) = (hit.unwrap(), spared.unwrap());
             send(&hit, b"on its way").await.unwrap();
             wire.reset_connections(&wire.outside(), &a);
             assert_eq!(receive(&hit, 1).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             assert!(answers(&spared).await);
-            assert!(answers(&host.connect(a.address(PORT)).await.unwrap()).await);
+            assert!(answers(&backend.connect(a.address(PORT)).await.unwrap()).await);
         })
         .unwrap();
 }
@@ -164,18 +173,18 @@ fn a_listener_that_closes_resets_nobody_on_another_machine() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
     cluster
-        .run(6, move |host| async move {
+        .run(6, move |backend| async move {
             start(&a, echo);
-            let closes = start(&b, |host| async move {
-                let listener = host.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
-                host.sleep(ms(20)).await;
+            let closes = start(&b, |backend| async move {
+                let listener = backend.listen(([0, 0, 0, 0], PORT).into()).await.unwrap();
+                backend.sleep(ms(20)).await;
                 listener.close();
             });
-            host.sleep(ms(10)).await;
-            let stream = host.connect(a.address(PORT)).await.unwrap();
+            backend.sleep(ms(10)).await;
+            let stream = backend.connect(a.address(PORT)).await.unwrap();
             closes.ended().await;
             assert!(answers(&stream).await);
-            assert_eq!(refusal(&host, b.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
+            assert_eq!(refusal(&backend, b.address(PORT)).await, Some(io::ErrorKind::ConnectionRefused));
         })
         .unwrap();
 }

@@ -9,10 +9,10 @@ use flumen_model::Code;
 /// makes. Gives whether its middle is on disk, whether it was acked, and how many batches the next start has.
 fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let (world, (ack, acked)) = (MemWorld::new(), mpsc::channel());
-    let main = move |host: MemHost| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    let main = move |backend: MemBackend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         rig.produce(1, 2..3).await;
-        host.sleep(Duration::from_secs(1)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         ack.send(false).expect("the test waits");
         rig.append(1, 3..4).await;
         ack.send(true).expect("the test waits");
@@ -32,8 +32,8 @@ fn cut_off(path: &'static str, polls: u64, seed: u64) -> (bool, bool, u64) {
     let is_on_disk =
         world.read_file(file_of(0)).expect("there").get(middle.clone()) == Some(&batches[middle]);
     let (tell, told) = mpsc::channel();
-    run(&world, 2, move |host| async move {
-        let rig = Rig::again(&host).await;
+    run(&world, 2, move |backend| async move {
+        let rig = Rig::again(&backend).await;
         let (stored, end) = (rig.stored(0).await, rig.log.high_watermark().0);
         assert!(stored == bytes_of(1, 0..end));
         // The blocks behind the end are free again.
@@ -63,12 +63,12 @@ fn a_crash_behind_the_data_and_before_their_reference_frees_the_blocks_again() {
 fn a_reference_is_never_durable_before_the_name_of_its_file() {
     for seed in 0..8 {
         let world = MemWorld::new();
-        life(&world, seed, |host| async move {
-            let rig = Rig::warm(&host, birth()).await;
+        life(&world, seed, |backend| async move {
+            let rig = Rig::warm(&backend, birth()).await;
             rig.produce(1, 2..PER_SEGMENT + 1).await;
             let before = rig.written_once();
             rig.produce(1, PER_SEGMENT + 1..PER_SEGMENT + 2).await;
-            assert!(rig.written_once() > before && is_there(&host.world(), PER_SEGMENT));
+            assert!(rig.written_once() > before && is_there(&backend.world(), PER_SEGMENT));
         });
         comes_back(&world, 0, &bytes_of(1, 0..PER_SEGMENT + 2));
     }
@@ -77,14 +77,14 @@ fn a_reference_is_never_durable_before_the_name_of_its_file() {
 #[test]
 fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, one_of_three()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..6).await;
         rig.checkpoint().await;
         assert!(rig.written_once() > 4 * 24_000);
     });
-    life(&world, 2, |host| async move {
-        let rig = Rig::again(&host).await;
+    life(&world, 2, |backend| async move {
+        let rig = Rig::again(&backend).await;
         assert!(rig.open == (2..6).map(|offset| large(1, offset)).collect::<Vec<_>>());
         assert_eq!(rig.log.high_watermark(), Offset(2));
     });
@@ -96,17 +96,17 @@ fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable()
     let (mut old, mut new) = (0, 0);
     for micros in (0..400).step_by(20) {
         let world = MemWorld::new();
-        life(&world, micros, move |host| async move {
-            let rig = Rig::warm(&host, one_of_three()).await;
+        life(&world, micros, move |backend| async move {
+            let rig = Rig::warm(&backend, one_of_three()).await;
             rig.append(1, 2..6).await;
-            host.sleep(Duration::from_secs(1)).await;
+            backend.sleep(Duration::from_secs(1)).await;
             rig.send(2, vec![large(2, 3)]);
             rig.send(2, vec![large(2, 4)]);
-            host.sleep(Duration::from_micros(micros)).await;
+            backend.sleep(Duration::from_micros(micros)).await;
         });
         let (tell, told) = mpsc::channel();
-        run(&world, 2, move |host| async move {
-            tell.send(Rig::again(&host).await.stored(2).await).expect("the test waits");
+        run(&world, 2, move |backend| async move {
+            tell.send(Rig::again(&backend).await.stored(2).await).expect("the test waits");
         });
         let stored = told.recv().expect("it was told");
         let is_new = (4..=5).any(|end| stored == [bytes_of(1, 2..3), bytes_of(2, 3..end)].concat());
@@ -119,17 +119,17 @@ fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable()
 #[test]
 fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_gone() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, one_of_three()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..8).await;
-        let before = host.world().read_range(file_of(0), 70_000..200_000).expect("there");
+        let before = backend.world().read_range(file_of(0), 70_000..200_000).expect("there");
         rig.produce(2, 2..4).await;
-        assert!(is_there(&host.world(), 2), "what comes next begins a new file");
-        assert!(host.world().read_range(file_of(0), 70_000..200_000).expect("there") == before);
+        assert!(is_there(&backend.world(), 2), "what comes next begins a new file");
+        assert!(backend.world().read_range(file_of(0), 70_000..200_000).expect("there") == before);
         rig.log.move_log_start(Offset(2));
         rig.shard.trim(&rig.log, Offset(2)).await.expect("deletes");
-        assert!(!is_there(&host.world(), 0));
-        host.sync_dir(file_of(0).parent().expect("it has one")).await.expect("flushed");
+        assert!(!is_there(&backend.world(), 0));
+        backend.sync_dir(file_of(0).parent().expect("it has one")).await.expect("flushed");
     });
     comes_back(&world, 2, &bytes_of(2, 2..4));
 }
@@ -137,8 +137,8 @@ fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_g
 #[test]
 fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, one_of_three()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, one_of_three()).await;
         rig.produce(1, 2..4).await;
         rig.send(1, (4..8).map(|offset| large(1, offset)).collect());
         let point = Point { index: Index(41), term: Term(3), ..one_of_three() };
@@ -150,8 +150,8 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
         rig.produce(3, 40..44).await;
     });
     comes_back(&world, 40, &bytes_of(3, 40..44));
-    run(&world, 3, |host| async move {
-        let rig = Rig::again(&host).await;
+    run(&world, 3, |backend| async move {
+        let rig = Rig::again(&backend).await;
         assert_eq!(rig.log.missing(), [(Offset(4), Offset(40))]);
         assert!(rig.read(0..4).await == bytes_of(1, 0..4));
     });
@@ -160,15 +160,15 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
 #[test]
 fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let before = rig.written_once();
         // As on a filesystem whose reservations promise nothing.
-        host.world().cut(file_of(0), 14 * 4096).expect("there");
-        host.world().set_free_space(Some(0));
+        backend.world().cut(file_of(0), 14 * 4096).expect("there");
+        backend.world().set_free_space(Some(0));
         rig.append(1, 2..4).await;
         assert_eq!((rig.written_once(), rig.failure.get()), (before, None));
-        host.world().set_free_space(None);
+        backend.world().set_free_space(None);
         rig.commit((2..4).map(|offset| large(1, offset))).await;
         assert!(rig.read(0..4).await == bytes_of(1, 0..4));
     });
@@ -178,15 +178,15 @@ fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
 #[test]
 fn after_a_run_that_the_device_has_failed_nothing_more_is_acked() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, birth()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, birth()).await;
         let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
-        host.sleep(Duration::from_secs(1)).await;
-        host.world().fail_next(DiskOp::Write, ".log");
+        backend.sleep(Duration::from_secs(1)).await;
+        backend.world().fail_next(DiskOp::Write, ".log");
         rig.send(1, vec![large(1, 2)]);
-        host.sleep(Duration::from_secs(1)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         rig.shard.write(&small, 1, &write(0..1, 1));
-        host.sleep(Duration::from_secs(1)).await;
+        backend.sleep(Duration::from_secs(1)).await;
         assert_eq!((rig.failure.get(), rig.ear.0.borrow().len()), (Some(Code::LogFailed), 2));
     });
     comes_back(&world, 0, &bytes_of(1, 0..2));

@@ -9,23 +9,23 @@ fn spares(world: &MemWorld) -> usize {
 #[test]
 fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        let rig = Rig::warm(&host, one_of_three()).await;
+    life(&world, 1, |backend| async move {
+        let rig = Rig::warm(&backend, one_of_three()).await;
         rig.produce(1, 2..4).await;
         rig.append(1, 4..6).await;
         rig.log.move_log_start(Offset(4));
         rig.checkpoint().await;
-        rig.segments().trim(&host, Offset(4)).await.expect("deletes");
-        rig.segments().remove_orphans(&host).await.expect("deletes");
-        assert!(is_there(&host.world(), 0), "4 and 5 are nowhere else");
+        rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
+        rig.segments().remove_orphans(&backend).await.expect("deletes");
+        assert!(is_there(&backend.world(), 0), "4 and 5 are nowhere else");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
-    life(&world, 2, |host| async move {
-        let rig = Rig::again(&host).await;
-        rig.segments().trim(&host, Offset(4)).await.expect("deletes");
+    life(&world, 2, |backend| async move {
+        let rig = Rig::again(&backend).await;
+        rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
         rig.stored(4).await;
         rig.shard.trim(&rig.log, Offset(4)).await.expect("deletes");
-        assert!(!is_there(&host.world(), 0), "the trim has had a checkpoint written");
+        assert!(!is_there(&backend.world(), 0), "the trim has had a checkpoint written");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
 }
@@ -33,16 +33,16 @@ fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
 #[test]
 fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_reference_needs() {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move {
-        Rig::warm(&host, birth()).await.produce(1, 2..2 * PER_SEGMENT).await;
+    life(&world, 1, |backend| async move {
+        Rig::warm(&backend, birth()).await.produce(1, 2..2 * PER_SEGMENT).await;
     });
     for (seed, segment_bytes) in [(2, 100_000), (3, 10 << 20), (4, 700_000)] {
-        life(&world, seed, move |host| async move {
+        life(&world, seed, move |backend| async move {
             let limits = Limits { segment_bytes, ..Limits::simulation() };
-            let rig = Rig::of(&host, ShardLogSpec { limits, ..spec() }, None).await;
+            let rig = Rig::of(&backend, ShardLogSpec { limits, ..spec() }, None).await;
             assert!(rig.stored(0).await == bytes_of(1, 0..2 * PER_SEGMENT), "segments of {segment_bytes}");
-            rig.segments().remove_orphans(&host).await.expect("deletes");
-            rig.segments().sync(&host).await.expect("flushed");
+            rig.segments().remove_orphans(&backend).await.expect("deletes");
+            rig.segments().sync(&backend).await.expect("flushed");
         });
     }
     comes_back(&world, 0, &bytes_of(1, 0..2 * PER_SEGMENT));
@@ -51,7 +51,7 @@ fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_referenc
 /// Batches 0 to 7, of which the middle of the one at `offset` has rotted.
 fn rotten(start: Point, offset: u64) -> MemWorld {
     let world = MemWorld::new();
-    life(&world, 1, |host| async move { Rig::warm(&host, start).await.produce(1, 2..8).await });
+    life(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
     world.corrupt(file_of(0), bytes_of(1, 0..offset).len() as u64 + 15_000, 1).expect("there");
     world
 }
@@ -61,21 +61,21 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
     for offset in [4, 7] {
         let world = rotten(birth(), offset);
         for seed in [2, 3] {
-            life(&world, seed, move |host| async move {
-                let found = inspect(&host, spec(), &mut Quiet).await.expect("it opens").unread;
+            life(&world, seed, move |backend| async move {
+                let found = inspect(&backend, spec(), &mut Quiet).await.expect("it opens").unread;
                 assert_eq!((&found[&GROUP].file, found[&GROUP].from), (&file_of(0), Offset(offset)));
-                let rig = Rig::again(&host).await;
+                let rig = Rig::again(&backend).await;
                 assert_eq!(rig.log.damaged(), Some(Damaged { from: Offset(offset), to: Offset(offset + 1) }));
                 rig.commit([]).await;
-                rig.segments().sync(&host).await.expect("flushed");
+                rig.segments().sync(&backend).await.expect("flushed");
                 if seed == 3 {
                     rig.log.accept_loss();
                     rig.checkpoint().await;
                 }
             });
         }
-        run(&world, 4, move |host| async move {
-            let rig = Rig::again(&host).await;
+        run(&world, 4, move |backend| async move {
+            let rig = Rig::again(&backend).await;
             assert!(rig.stored(offset + 1).await == bytes_of(1, offset + 1..8));
             assert!(rig.read(0..offset).await == bytes_of(1, 0..offset));
             assert_eq!(rig.log.high_watermark(), Offset(8), "no offset is given twice");
@@ -86,8 +86,8 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
 #[test]
 fn a_replica_that_misses_a_batch_under_a_reference_neither_leads_nor_votes() {
     for offset in [4, 7] {
-        run(&rotten(one_of_three(), offset), 2, |host| async move {
-            let recovered = recover(&host, spec(), &mut Quiet).await.expect("it opens");
+        run(&rotten(one_of_three(), offset), 2, |backend| async move {
+            let recovered = recover(&backend, spec(), &mut Quiet).await.expect("it opens");
             assert!(recovered.groups[0].restored.is_none());
         });
     }
@@ -96,23 +96,26 @@ fn a_replica_that_misses_a_batch_under_a_reference_neither_leads_nor_votes() {
 #[test]
 fn a_file_that_is_gone_under_its_references_keeps_no_node_from_starting() {
     let world = MemWorld::new();
-    run(&world, 1, |host| async move {
-        Rig::warm(&host, birth()).await.produce(1, 2..8).await;
-        host.remove_file(&file_of(0)).await.expect("there");
+    run(&world, 1, |backend| async move {
+        Rig::warm(&backend, birth()).await.produce(1, 2..8).await;
+        backend.remove_file(&file_of(0)).await.expect("there");
     });
-    run(&world, 2, |host| async move {
-        assert_eq!(Rig::again(&host).await.log.damaged(), Some(Damaged { from: Offset(1), to: Offset(8) }));
+    run(&world, 2, |backend| async move {
+        assert_eq!(
+            Rig::again(&backend).await.log.damaged(),
+            Some(Damaged { from: Offset(1), to: Offset(8) })
+        );
     });
 }
 
 /// A log whose first two segments have expired, and are spares.
-async fn with_spares(host: &MemHost) -> Rig {
-    let rig = Rig::warm(host, birth()).await;
+async fn with_spares(backend: &MemBackend) -> Rig {
+    let rig = Rig::warm(backend, birth()).await;
     rig.shard.watch_space().await.expect("it is seen");
     rig.produce(1, 2..2 * PER_SEGMENT + 2).await;
     rig.log.move_log_start(Offset(2 * PER_SEGMENT));
     rig.shard.trim(&rig.log, Offset(2 * PER_SEGMENT)).await.expect("deletes");
-    assert_eq!(spares(&host.world()), 2);
+    assert_eq!(spares(&backend.world()), 2);
     rig
 }
 
@@ -120,21 +123,21 @@ async fn with_spares(host: &MemHost) -> Rig {
 fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back() {
     for seed in 0..4 {
         let world = MemWorld::new();
-        life(&world, seed, |host| async move {
-            let rig = with_spares(&host).await;
+        life(&world, seed, |backend| async move {
+            let rig = with_spares(&backend).await;
             rig.produce(1, 2 * PER_SEGMENT + 2..3 * PER_SEGMENT + 3).await;
-            let file = host.world().read_file(file_of(3 * PER_SEGMENT)).expect("there");
+            let file = backend.world().read_file(file_of(3 * PER_SEGMENT)).expect("there");
             assert!(
-                spares(&host.world()) == 1
+                spares(&backend.world()) == 1
                     && file[500_000..1_000_000] == bytes_of(1, 0..PER_SEGMENT)[500_000..1_000_000]
             );
         });
-        life(&world, 5, |host| async move {
-            let rig = Rig::again(&host).await;
+        life(&world, 5, |backend| async move {
+            let rig = Rig::again(&backend).await;
             rig.shard.watch_space().await.expect("it is seen");
-            rig.segments().trim(&host, rig.log.log_start()).await.expect("deletes");
-            host.sleep(Duration::from_secs(1)).await;
-            assert_eq!(spares(&host.world()), 0, "none is used after a restart");
+            rig.segments().trim(&backend, rig.log.log_start()).await.expect("deletes");
+            backend.sleep(Duration::from_secs(1)).await;
+            assert_eq!(spares(&backend.world()), 0, "none is used after a restart");
         });
         comes_back(&world, 2 * PER_SEGMENT, &bytes_of(1, 2 * PER_SEGMENT..3 * PER_SEGMENT + 3));
     }
@@ -143,13 +146,13 @@ fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back(
 #[test]
 fn spares_go_when_nobody_takes_them_and_at_once_when_space_is_short() {
     for (seconds, free) in [(21, None), (1, Some(2_500_000))] {
-        run(&MemWorld::new(), 1, move |host| async move {
-            let rig = with_spares(&host).await;
-            host.world().set_free_space(free);
-            host.sleep(Duration::from_secs(seconds)).await;
+        run(&MemWorld::new(), 1, move |backend| async move {
+            let rig = with_spares(&backend).await;
+            backend.world().set_free_space(free);
+            backend.sleep(Duration::from_secs(seconds)).await;
             rig.shard.watch_space().await.expect("it is seen");
-            host.sleep(Duration::from_secs(1)).await;
-            assert_eq!(spares(&host.world()), 0, "after {seconds} s");
+            backend.sleep(Duration::from_secs(1)).await;
+            assert_eq!(spares(&backend.world()), 0, "after {seconds} s");
         });
     }
 }

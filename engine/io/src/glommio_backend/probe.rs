@@ -4,7 +4,7 @@
 //! before. Changes nothing but its own file.
 
 use crate::real::socket::is_exhausted;
-use crate::seam::Core;
+use crate::traits::Core;
 use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::io::DmaFile;
 use std::cell::RefCell;

@@ -2,13 +2,13 @@
 //! nothing. One task accepts for as long as the listener lives; nobody can drop an accept half-way and lose a
 //! connection that the kernel has already taken.
 
-use super::host::GlommioHost;
+use super::backend::GlommioBackend;
 use super::io_error;
 use super::stream::GlommioStream;
 use crate::check;
 use crate::local::LocalQueue;
 use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_of_one_connection};
-use crate::seam::{Host, Listener};
+use crate::traits::{IoBackend, Listener};
 use glommio::net::TcpListener;
 use socket2::Socket;
 use std::cell::Cell;
@@ -28,19 +28,19 @@ pub struct GlommioListener {
 }
 
 impl GlommioListener {
-    pub(super) fn new(host: &GlommioHost, address: SocketAddr) -> io::Result<GlommioListener> {
+    pub(super) fn new(backend: &GlommioBackend, address: SocketAddr) -> io::Result<GlommioListener> {
         let (socket, address) = socket::listen(address)?;
         let shared = socket.try_clone()?;
         // SAFETY: the descriptor is a listening socket that nobody else owns any more.
         let listener = unsafe { TcpListener::from_raw_fd(socket.into_raw_fd()) };
         let accepted = LocalQueue::bounded(ACCEPTED_MAX);
-        drop(host.spawn(accept_all(host.clone(), listener, accepted.clone())));
+        drop(backend.spawn(accept_all(backend.clone(), listener, accepted.clone())));
         Ok(GlommioListener { accepted, address, socket: Cell::new(Some(shared)) })
     }
 }
 
 /// Accepts until the socket or the queue is closed.
-async fn accept_all(host: GlommioHost, listener: TcpListener, accepted: LocalQueue<GlommioStream>) {
+async fn accept_all(backend: GlommioBackend, listener: TcpListener, accepted: LocalQueue<GlommioStream>) {
     while !accepted.is_closed() {
         match listener.shared_accept().await.map_err(io_error) {
             Ok(connection) => {
@@ -53,7 +53,7 @@ async fn accept_all(host: GlommioHost, listener: TcpListener, accepted: LocalQue
             Err(_) if accepted.is_closed() => return,
             Err(e) if is_exhausted(&e) => {
                 tracing::warn!(error = %e, "cannot accept connections for the moment: raise LimitNOFILE");
-                host.sleep(EXHAUSTED_WAIT).await;
+                backend.sleep(EXHAUSTED_WAIT).await;
             }
             Err(e) if is_of_one_connection(&e) => {}
             Err(e) => {

@@ -1,9 +1,9 @@
 //! The host floors (c) and (d): the same as the blocking floor, on the host that the node uses, with none of our
 //! engine; one in flight, or a window with its writes gathered. It must never name a host: the binary brings them.
 
+use super::backend_server::{BackendServer, Word};
 use super::client::{Pipe, ping};
 use super::cross::relay;
-use super::host_server::{HostServer, Word};
 use super::stage::{Stage, on_cpu, warm_up};
 use super::{REQUEST_BYTES, WINDOW};
 use crate::drive::{Closed, run_closed};
@@ -18,7 +18,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-type Run = dyn Fn(&Place, HostServer) -> io::Result<()> + Send + Sync;
+type Run = dyn Fn(&Place, BackendServer) -> io::Result<()> + Send + Sync;
 type Relay = dyn Fn(&Place, Duration) -> io::Result<Histogram> + Send + Sync;
 
 /// Where a host is to run, and how.
@@ -34,26 +34,26 @@ pub struct Place {
 
 /// One of the hosts that a node can run on: a name, and ways to run the floors on its cores.
 #[derive(Clone)]
-pub struct HostEntry {
+pub struct BackendEntry {
     name: &'static str,
     run: Arc<Run>,
     pub(super) relay: Arc<Relay>,
 }
 
-impl HostEntry {
+impl BackendEntry {
     /// A host by name. `make` builds a machine at the place it is given.
-    pub fn new<M, Make>(name: &'static str, make: Make) -> HostEntry
+    pub fn new<M, Make>(name: &'static str, make: Make) -> BackendEntry
     where
         M: Machine,
         Make: Fn(&Place) -> io::Result<M> + Send + Sync + 'static,
     {
         let make = Arc::new(make);
         let of_relay = make.clone();
-        let run = move |place: &Place, server: HostServer| {
-            make(place)?.run(vec![move |host: M::Host| server.main(host)])
+        let run = move |place: &Place, server: BackendServer| {
+            make(place)?.run(vec![move |backend: M::Backend| server.main(backend)])
         };
         let relay = move |place: &Place, length: Duration| relay(of_relay(place)?, length);
-        HostEntry { name, run: Arc::new(run), relay: Arc::new(relay) }
+        BackendEntry { name, run: Arc::new(run), relay: Arc::new(relay) }
     }
 
     /// Its name: `glommio`.
@@ -73,7 +73,7 @@ enum Shape {
 /// A host under one of the floors.
 pub struct HostFloor {
     stage: Arc<Stage>,
-    host: HostEntry,
+    backend: BackendEntry,
     shape: Shape,
     name: String,
     about: String,
@@ -81,10 +81,10 @@ pub struct HostFloor {
 
 impl HostFloor {
     /// Request and answer, nothing between, one in flight.
-    pub fn round_trip(stage: &Arc<Stage>, host: &HostEntry) -> HostFloor {
+    pub fn round_trip(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
         HostFloor::new(
             stage,
-            host,
+            backend,
             Shape::RoundTrip,
             "host_round_trip",
             "256 B request, answer; one in flight",
@@ -92,15 +92,15 @@ impl HostFloor {
     }
 
     /// Request, durable 4 KiB write, answer, one in flight: (c).
-    pub fn one_in_flight(stage: &Arc<Stage>, host: &HostEntry) -> HostFloor {
+    pub fn one_in_flight(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
         let about = "256 B request, durable 4 KiB write, answer; one in flight";
-        HostFloor::new(stage, host, Shape::OneInFlight, "host_floor", about)
+        HostFloor::new(stage, backend, Shape::OneInFlight, "host_floor", about)
     }
 
     /// 256 in flight on one connection, writes gathered: (d).
-    pub fn pipelined(stage: &Arc<Stage>, host: &HostEntry) -> HostFloor {
+    pub fn pipelined(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
         let about = "256 B requests, durable writes gathered, one at a time; 256 in flight on one connection";
-        HostFloor::new(stage, host, Shape::Pipelined, "host_floor_pipelined", about)
+        HostFloor::new(stage, backend, Shape::Pipelined, "host_floor_pipelined", about)
     }
 
     /// The same under a longer name, for runs with several hosts.
@@ -109,9 +109,9 @@ impl HostFloor {
         self
     }
 
-    fn new(stage: &Arc<Stage>, host: &HostEntry, shape: Shape, name: &str, about: &str) -> HostFloor {
-        let about = format!("{} host, none of the engine: {about}", host.name);
-        HostFloor { stage: stage.clone(), host: host.clone(), shape, name: name.to_owned(), about }
+    fn new(stage: &Arc<Stage>, backend: &BackendEntry, shape: Shape, name: &str, about: &str) -> HostFloor {
+        let about = format!("{} host, none of the engine: {about}", backend.name);
+        HostFloor { stage: stage.clone(), backend: backend.clone(), shape, name: name.to_owned(), about }
     }
 
     /// Starts the server on a thread of its own and connects to it.
@@ -120,9 +120,9 @@ impl HostFloor {
         let file = (self.shape != Shape::RoundTrip).then(|| self.stage.small().to_owned());
         let (cpus, dir) = (vec![self.stage.pins.server], self.stage.path().to_owned());
         let place = Place { cpus, spins: true, dir };
-        let run = self.host.run.clone();
-        let thread = thread::spawn(move || run(&place, HostServer { file, words }));
-        let server = Server { host: self.host.name, thread, heard };
+        let run = self.backend.run.clone();
+        let thread = thread::spawn(move || run(&place, BackendServer { file, words }));
+        let server = Server { backend: self.backend.name, thread, heard };
         match server.heard.recv() {
             Ok(Word::Listening(address)) => {
                 let stream = TcpStream::connect(address).and_then(|s| s.set_nodelay(true).map(|()| s));
@@ -172,7 +172,7 @@ impl Part for HostFloor {
 
 /// A running server.
 struct Server {
-    host: &'static str,
+    backend: &'static str,
     thread: thread::JoinHandle<io::Result<()>>,
     heard: mpsc::Receiver<Word>,
 }
@@ -181,18 +181,18 @@ impl Server {
     /// Waits for its end, which follows the client's.
     fn end(self) -> Result<()> {
         let ended = self.thread.join().expect("a panic of the host ends the run");
-        let host = self.host;
-        ended.map_err(|e| failed(format!("the {host} host did not start"), e))?;
+        let backend = self.backend;
+        ended.map_err(|e| failed(format!("the {backend} host did not start"), e))?;
         match self.heard.try_iter().last() {
             Some(Word::Ended(ended)) => {
-                ended.map_err(|e| failed(format!("the server on the {host} host failed"), e))
+                ended.map_err(|e| failed(format!("the server on the {backend} host failed"), e))
             }
             _ => Ok(()),
         }
     }
 
     fn fault(&self, error: Option<io::Error>) -> Error {
-        let what = format!("the server on the {} host failed", self.host);
+        let what = format!("the server on the {} host failed", self.backend);
         error.map_or_else(silent, |e| failed(what, e))
     }
 }

@@ -5,7 +5,7 @@
 use super::scratch::Ring;
 use super::{ANSWER_BYTES, REQUEST_BYTES};
 use bytes::{Buf as _, Bytes, BytesMut};
-use flumen_io::{Access, Buf, Durability, File, Host, Listener, Read, Stream};
+use flumen_io::{Access, Buf, Durability, File, IoBackend, Listener, Read, Stream};
 use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use std::future::{Future, poll_fn};
 use std::io;
@@ -33,26 +33,26 @@ pub(crate) enum Word {
 
 /// One run of the server: serves one connection until the client closes it.
 #[derive(Debug)]
-pub struct HostServer {
+pub struct BackendServer {
     /// The written file behind durable writes; `None` answers at once: the host's round trip.
     pub(crate) file: Option<PathBuf>,
     pub(crate) words: mpsc::Sender<Word>,
 }
 
-impl HostServer {
+impl BackendServer {
     /// The main future of the server's core.
-    pub async fn main<H: Host>(self, host: H) {
-        let ended = self.serve(&host).await;
+    pub async fn main<B: IoBackend>(self, backend: B) {
+        let ended = self.serve(&backend).await;
         // Nobody listens any more when the client failed first.
         let _ = self.words.send(Word::Ended(ended));
     }
 
-    async fn serve<H: Host>(&self, host: &H) -> io::Result<()> {
+    async fn serve<B: IoBackend>(&self, backend: &B) -> io::Result<()> {
         let disk = match &self.file {
-            Some(path) => Some(Journal::open(host, path.clone()).await?),
+            Some(path) => Some(Journal::open(backend, path.clone()).await?),
             None => None,
         };
-        let listener = host.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
+        let listener = backend.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
         let _ = self.words.send(Word::Listening(listener.local_addr()));
         let stream = listener.accept().await?;
         listener.close();
@@ -64,35 +64,36 @@ impl HostServer {
 }
 
 /// The file that writes go round in, and its buffers: one of each size, taken while a write is in flight.
-struct Journal<H: Host> {
-    host: H,
-    file: H::File,
+struct Journal<B: IoBackend> {
+    backend: B,
+    file: B::File,
     ring: Ring,
-    buffers: Vec<Option<H::Buf>>,
+    buffers: Vec<Option<B::Buf>>,
 }
 
-impl<H: Host> Journal<H> {
-    async fn open(host: &H, path: PathBuf) -> io::Result<Journal<H>> {
+impl<B: IoBackend> Journal<B> {
+    async fn open(backend: &B, path: PathBuf) -> io::Result<Journal<B>> {
         let access = Access { create: false, ..Access::DURABLE };
-        let file = host.open(&path, access).await?;
+        let file = backend.open(&path, access).await?;
         let ring = Ring::new(file.size()?);
         let buffers = (0..=WRITE_GROUP_BYTES_MAX / BLOCK_BYTES).map(|_| None).collect();
-        Ok(Journal { host: host.clone(), file, ring, buffers })
+        Ok(Journal { backend: backend.clone(), file, ring, buffers })
     }
 
     /// Takes whole requests off `pending` and packs them into a buffer. Says how many there are and where they go.
-    fn pack(&mut self, pending: &mut BytesMut) -> (usize, H::Buf, u64) {
+    fn pack(&mut self, pending: &mut BytesMut) -> (usize, B::Buf, u64) {
         let requests = (pending.len() / REQUEST_BYTES).min(REQUESTS_MAX);
         let bytes = requests * REQUEST_BYTES;
         let blocks = bytes.div_ceil(BLOCK_BYTES);
-        let mut buffer = self.buffers[blocks].take().unwrap_or_else(|| self.host.buf(blocks * BLOCK_BYTES));
+        let mut buffer =
+            self.buffers[blocks].take().unwrap_or_else(|| self.backend.buf(blocks * BLOCK_BYTES));
         buffer.bytes_mut()[..bytes].copy_from_slice(&pending[..bytes]);
         buffer.bytes_mut()[bytes..].fill(0);
         pending.advance(bytes);
         (requests, buffer, self.ring.take((blocks * BLOCK_BYTES) as u64))
     }
 
-    fn keep(&mut self, buffer: H::Buf) {
+    fn keep(&mut self, buffer: B::Buf) {
         let blocks = buffer.bytes().len() / BLOCK_BYTES;
         self.buffers[blocks] = Some(buffer);
     }
@@ -119,7 +120,7 @@ async fn first<W: Future, R: Future>(
 }
 
 /// Serves with durable writes. The read stays in flight across writes, so that nothing it took is lost.
-async fn durable<H: Host>(stream: &H::Stream, mut disk: Journal<H>) -> io::Result<()> {
+async fn durable<B: IoBackend>(stream: &B::Stream, mut disk: Journal<B>) -> io::Result<()> {
     let mut pending = BytesMut::with_capacity(READ_BYTES);
     let mut read = pin!(stream.read(BytesMut::with_capacity(READ_BYTES)));
     let mut open = true;
@@ -184,5 +185,5 @@ async fn answer(stream: &impl Stream, requests: usize) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "host_server_tests.rs"]
+#[path = "backend_server_tests.rs"]
 mod tests;

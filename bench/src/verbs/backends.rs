@@ -3,14 +3,14 @@
 
 use super::floor::floors;
 use super::load::{BATCHES, LARGE, MANY, PARTITIONS_RATE, SINGLES};
-use super::node::{OPEN, SINGLE, hosts, open_as, open_parked};
+use super::node::{OPEN, SINGLE, backends, open_as, open_parked};
 use super::read::{RATE, STORED, STORED_BYTES};
 use crate::args::Common;
 use crate::fault::failed;
-use crate::floor::HostEntry;
+use crate::floor::BackendEntry;
+use crate::floor::backend::HostFloor;
 use crate::floor::blocking::Blocking;
 use crate::floor::cross::CrossCore;
-use crate::floor::host::HostFloor;
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;
@@ -34,13 +34,13 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
     let stage = &ground.stage;
     let mut parts = floors(ground);
     parts.push(Box::new(Blocking::round_trip(stage)));
-    for host in hosts(ground) {
-        let suffix = ground.suffix(host);
-        parts.push(Box::new(HostFloor::round_trip(stage, host).ending_in(&suffix)));
-        parts.push(Box::new(HostFloor::pipelined(stage, host).ending_in(&suffix)));
-        parts.push(Box::new(CrossCore::new(stage, host, true, &suffix)));
-        parts.push(Box::new(CrossCore::new(stage, host, false, &suffix)));
-        parts.extend(of_node(ground, host, common, nodes)?);
+    for backend in backends(ground) {
+        let suffix = ground.suffix(backend);
+        parts.push(Box::new(HostFloor::round_trip(stage, backend).ending_in(&suffix)));
+        parts.push(Box::new(HostFloor::pipelined(stage, backend).ending_in(&suffix)));
+        parts.push(Box::new(CrossCore::new(stage, backend, true, &suffix)));
+        parts.push(Box::new(CrossCore::new(stage, backend, false, &suffix)));
+        parts.extend(of_node(ground, backend, common, nodes)?);
     }
     Ok(Plan {
         bench: "hosts",
@@ -56,11 +56,11 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
 /// What is measured of a node on a host. What would weigh on other parts has a node of its own.
 fn of_node(
     ground: &Ground,
-    host: &HostEntry,
+    backend: &BackendEntry,
     common: &Common,
     nodes: &Arc<dyn Nodes>,
 ) -> Result<Vec<Box<dyn Part>>> {
-    let scene = open_as("node", host, ground, common, nodes)?;
+    let scene = open_as("node", backend, ground, common, nodes)?;
     let mut parts = vec![
         scene.produce("ack", SINGLE, Press::Window),
         scene.produce("ack_memory", IN_MEMORY, Press::Window),
@@ -69,16 +69,16 @@ fn of_node(
         scene.produce("large", LARGE, Press::Window),
     ];
     if common.wants(&["ack_parked", "singles_parked"]) {
-        let parked = open_parked("parked", host, ground, common, nodes)?;
+        let parked = open_parked("parked", backend, ground, common, nodes)?;
         parts.push(parked.produce("ack_parked", SINGLE, Press::Window));
         parts.push(parked.produce("singles_parked", SINGLES, Press::Window));
     }
     if common.wants(&["partitions_1000"]) {
-        let many = open_as("many", host, ground, common, nodes)?;
+        let many = open_as("many", backend, ground, common, nodes)?;
         parts.push(many.produce("partitions_1000", MANY, Press::Rate(PARTITIONS_RATE)));
     }
     if common.wants(&["catch_up", "produce_beside"]) {
-        let stored = open_as("stored", host, ground, common, nodes)?;
+        let stored = open_as("stored", backend, ground, common, nodes)?;
         stored.fill(&STORED, STORED_BYTES)?;
         parts.push(stored.catch_up("catch_up", STORED.topic));
         parts.push(stored.produce("produce_beside", OPEN, Press::RateBesideReader(RATE, STORED.topic)));
@@ -86,9 +86,9 @@ fn of_node(
     if common.wants(&["idle", "connections"]) {
         let most = sys::descriptors_max().map_err(|e| failed("cannot raise the limit of descriptors", e))?;
         // The clients of all hosts' nodes are this process.
-        let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / hosts(ground).count();
+        let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / backends(ground).count();
         let connections = CONNECTIONS.min(each);
-        let [alone, crowded] = ["idle", "crowded"].map(|name| open_as(name, host, ground, common, nodes));
+        let [alone, crowded] = ["idle", "crowded"].map(|name| open_as(name, backend, ground, common, nodes));
         parts.push(Box::new(Idle::new(&alone?, "idle", 0)));
         parts.push(Box::new(Idle::new(&crowded?, "connections", connections)));
     }
@@ -96,8 +96,8 @@ fn of_node(
 }
 
 fn limits() -> Vec<Limit> {
-    let as_good = |part, figure| Limit::at_least(part, figure, 1.0, vec![Base::HostBeside]);
-    let as_fast = |part, figure| Limit { bases: vec![Base::HostBeside], ..Limit::most(part, figure, 1.0) };
+    let as_good = |part, figure| Limit::at_least(part, figure, 1.0, vec![Base::OtherBackend]);
+    let as_fast = |part, figure| Limit { bases: vec![Base::OtherBackend], ..Limit::most(part, figure, 1.0) };
     vec![
         Limit::at_most("ack", Figure::P50, 1.3, "floor"),
         Limit::at_most("ack", Figure::P99, 1.5, "floor"),

@@ -127,7 +127,7 @@ impl Slots {
 mod tests {
     use super::*;
     use crate::executor::CoreBuf;
-    use crate::seam::Buf;
+    use crate::traits::Buf;
     use flumen_model::node::limits::BLOCK_BYTES;
     use std::rc::Rc;
 

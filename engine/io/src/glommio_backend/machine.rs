@@ -2,12 +2,12 @@
 //! glommio 0.9 from losing wake-ups: it takes "preempted before anything ran" for "idle" and parks with work to
 //! do. So the preempt timer is out of reach and no task queue ever asks for latency; cooperation is ours.
 
+use super::backend::GlommioBackend;
 use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
-use super::host::GlommioHost;
 use super::{preflight, probe};
 use crate::real::cores::{self, DsyncMethod, Gate};
 use crate::real::patience::patiently;
-use crate::seam::{Core, Machine};
+use crate::traits::{Core, Machine};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use std::future::Future;
 use std::io;
@@ -50,7 +50,7 @@ impl GlommioMachine {
 }
 
 impl Machine for GlommioMachine {
-    type Host = GlommioHost;
+    type Backend = GlommioBackend;
 
     fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (GlommioTxHalf<T>, GlommioRxHalf<T>) {
         channel(capacity)
@@ -58,7 +58,7 @@ impl Machine for GlommioMachine {
 
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
-        M: FnOnce(GlommioHost) -> F + Send + 'static,
+        M: FnOnce(GlommioBackend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
         let config = self.config;
@@ -84,7 +84,7 @@ fn run_core<M, F>(
     main: M,
 ) -> io::Result<()>
 where
-    M: FnOnce(GlommioHost) -> F,
+    M: FnOnce(GlommioBackend) -> F,
     F: Future<Output = ()> + 'static,
 {
     let sound = make_executor(core, config, io_memory).and_then(|executor| {
@@ -93,9 +93,9 @@ where
     });
     let Some(executor) = gate.pass(sound)? else { return Ok(()) };
     executor.run(async {
-        let host = GlommioHost::new(core, config);
-        main(host.clone()).await;
-        host.drain().await;
+        let backend = GlommioBackend::new(core, config);
+        main(backend.clone()).await;
+        backend.drain().await;
     });
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Channels between cores, over glommio's shared channels. Never clones their queue halves, which is unsound;
 //! clones of a sender share one connected end on their core.
 
-use crate::seam::{Receiver, Sender, TrySend};
+use crate::traits::{Receiver, Sender, TrySend};
 use glommio::channels::shared_channel::{
     ConnectedReceiver, ConnectedSender, SharedReceiver, SharedSender, new_bounded,
 };

@@ -3,20 +3,20 @@
 
 use super::*;
 use flumen_io::Machine;
-use flumen_io::mem::{MemHost, MemMachine, MemWorld};
+use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-type Main = Box<dyn FnOnce(MemHost) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Larger than all writes of a test together, so that the ring does not come round.
 const FILE_BYTES: u64 = 8 << 20;
 const FILE: &str = "/data/journal";
 
-fn main_of<F: Future<Output = ()> + 'static>(main: impl FnOnce(MemHost) -> F + Send + 'static) -> Main {
-    Box::new(|host| Box::pin(main(host)))
+fn main_of<F: Future<Output = ()> + 'static>(main: impl FnOnce(MemBackend) -> F + Send + 'static) -> Main {
+    Box::new(|backend| Box::pin(main(backend)))
 }
 
 /// Request number `tag`, from 1: an empty slot of the file is zero.
@@ -29,13 +29,13 @@ fn request(tag: u64) -> [u8; REQUEST_BYTES] {
 /// A world with an empty file that survives a power loss.
 fn world(seed: u64) -> MemWorld {
     let world = MemWorld::new();
-    let main = main_of(|host: MemHost| async move {
-        host.create_dir_all("/data".as_ref()).await.unwrap();
-        host.sync_dir("/".as_ref()).await.unwrap();
-        let file = host.open(FILE.as_ref(), Access::WRITE).await.unwrap();
+    let main = main_of(|backend: MemBackend| async move {
+        backend.create_dir_all("/data".as_ref()).await.unwrap();
+        backend.sync_dir("/".as_ref()).await.unwrap();
+        let file = backend.open(FILE.as_ref(), Access::WRITE).await.unwrap();
         file.allocate(0, FILE_BYTES).await.unwrap();
         file.sync_data().await.unwrap();
-        host.sync_dir("/data".as_ref()).await.unwrap();
+        backend.sync_dir("/data".as_ref()).await.unwrap();
     });
     MemMachine::new(world.clone(), seed).run(vec![main]).unwrap();
     world
@@ -49,7 +49,7 @@ fn tags(world: &MemWorld) -> Vec<u64> {
 
 /// Sends `requests` cut into pieces and counts the answers.
 async fn client(
-    host: MemHost,
+    backend: MemBackend,
     words: mpsc::Receiver<Word>,
     requests: u64,
     cuts: Vec<usize>,
@@ -59,10 +59,10 @@ async fn client(
         match words.try_recv() {
             Ok(Word::Listening(address)) => break address,
             Ok(Word::Ended(ended)) => panic!("the server ended: {ended:?}"),
-            Err(_) => host.sleep(Duration::from_micros(50)).await,
+            Err(_) => backend.sleep(Duration::from_micros(50)).await,
         }
     };
-    let stream = host.connect(address).await.unwrap();
+    let stream = backend.connect(address).await.unwrap();
     let mut rest = Bytes::from((1..=requests).flat_map(request).collect::<Vec<u8>>());
     let (mut answered, mut cuts) = (0, cuts.into_iter().cycle());
     while answered < requests as usize * ANSWER_BYTES {
@@ -89,8 +89,8 @@ fn serve(machine: MemMachine, requests: u64, cuts: Vec<usize>) -> u64 {
     let (words, heard) = mpsc::channel();
     let answers = Arc::new(AtomicUsize::new(0));
     let counted = answers.clone();
-    let server = main_of(|host| HostServer { file: Some(FILE.into()), words }.main(host));
-    let client = main_of(move |host| client(host, heard, requests, cuts, counted));
+    let server = main_of(|backend| BackendServer { file: Some(FILE.into()), words }.main(backend));
+    let client = main_of(move |backend| client(backend, heard, requests, cuts, counted));
     machine.run(vec![server, client]).unwrap();
     answers.load(Ordering::Relaxed) as u64
 }

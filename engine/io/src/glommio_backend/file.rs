@@ -1,15 +1,15 @@
 //! Direct files and buffers of the glommio host. The kernel's buffers and descriptors outlive every wait: what
 //! was begun ends by itself, and only then is memory freed or a descriptor closed.
 
+use super::backend::GlommioBackend;
 use super::blocking::blocking;
-use super::host::GlommioHost;
 use super::io_error;
 use crate::check;
 use crate::real::blocking as calls;
 use crate::real::cores::DsyncMethod;
 use crate::real::filesystem::{self, Lack};
 use crate::real::pool::Pool;
-use crate::seam::{Access, Buf, Durability, File};
+use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
 use flumen_model::copy;
 use glommio::io::{BufferedFile, DmaBuffer, DmaFile, OpenOptions, ReadResult};
@@ -109,7 +109,7 @@ impl Opened {
 }
 
 struct Open {
-    host: GlommioHost,
+    backend: GlommioBackend,
     plain: Opened,
     /// The same file with `O_DSYNC`, when durable writes go that way.
     dsync: Option<Opened>,
@@ -120,18 +120,18 @@ struct Open {
 #[derive(Clone)]
 pub struct GlommioFile(Rc<Open>);
 
-pub(super) async fn open(host: GlommioHost, path: PathBuf, access: Access) -> io::Result<GlommioFile> {
+pub(super) async fn open(backend: GlommioBackend, path: PathBuf, access: Access) -> io::Result<GlommioFile> {
     if access.durable && !access.write {
         check::writable(access)?;
     }
     let plain = open_direct(&path, access, 0).await?;
-    let dsync = if access.durable && host.dsync() == DsyncMethod::ODsync {
+    let dsync = if access.durable && backend.dsync() == DsyncMethod::ODsync {
         let again = Access { create: false, create_new: false, ..access };
         Some(open_direct(&path, again, libc::O_DSYNC).await?)
     } else {
         None
     };
-    Ok(GlommioFile(Rc::new(Open { host, plain, dsync, access })))
+    Ok(GlommioFile(Rc::new(Open { backend, plain, dsync, access })))
 }
 
 async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Result<Opened> {
@@ -155,14 +155,15 @@ impl Open {
         self: Rc<Self>,
         call: impl FnOnce(RawFd) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        let (host, fd) = (self.host.clone(), self.plain.fd());
+        let (backend, fd) = (self.backend.clone(), self.plain.fd());
         // The task holds the file, so the number stays ours until the call is over.
-        host.own_task(async move {
-            let result = blocking(move || call(fd)).await;
-            drop(self);
-            result
-        })
-        .await
+        backend
+            .own_task(async move {
+                let result = blocking(move || call(fd)).await;
+                drop(self);
+                result
+            })
+            .await
     }
 
     async fn write(&self, buffer: Rc<DmaBuffer>, position: u64, durability: Durability) -> io::Result<()> {
@@ -219,7 +220,7 @@ impl Drop for Abandoned {
         }
         let (file, buffer) = (Rc::clone(&self.file), Rc::clone(&self.buffer));
         // glommio holds the buffer until the kernel is done; this struct's own hold ends with this drop.
-        drop(self.file.host.own_task(async move {
+        drop(self.file.backend.own_task(async move {
             while Rc::strong_count(&buffer) > 1 {
                 glommio::timer::sleep(ABANDONED_WAIT).await;
             }
@@ -253,8 +254,8 @@ impl File for GlommioFile {
         let file = Rc::clone(&self.0);
         async move {
             check::read(position, len)?;
-            let host = file.host.clone();
-            host.own_task(async move { file.read(position, len).await }).await
+            let backend = file.backend.clone();
+            backend.own_task(async move { file.read(position, len).await }).await
         }
     }
 

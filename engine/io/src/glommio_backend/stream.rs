@@ -1,11 +1,11 @@
 //! Connected sockets. The kernel is tried first, without waiting; glommio only says when to try again. One task
 //! reads while another writes: no borrow outlives a poll.
 
-use super::host::yield_to_reactor;
+use super::backend::yield_to_reactor;
 use super::io_error;
 use crate::check;
 use crate::real::socket;
-use crate::seam::{Read, Stream};
+use crate::traits::{Read, Stream};
 use bytes::{Bytes, BytesMut};
 use futures_lite::io::{AsyncRead, AsyncWrite};
 use glommio::net::{AcceptedTcpStream, TcpStream};

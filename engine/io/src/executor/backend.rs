@@ -9,7 +9,7 @@ use super::machine::CoreConfig;
 use super::stream::{CoreParts, CoreStream};
 use crate::real::cores::DsyncMethod;
 use crate::real::{blocking, senses};
-use crate::seam::{self, Access, Buf, Host, Lock, Mono, PathKind, Space};
+use crate::traits::{self, Access, Buf, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -19,16 +19,16 @@ use std::time::Duration;
 
 /// The host of a real core.
 #[derive(Clone)]
-pub struct CoreHost {
+pub struct CoreBackend {
     running: Rc<Core>,
-    core: seam::Core,
+    core: traits::Core,
     dsync: DsyncMethod,
     reads_only: bool,
 }
 
-impl CoreHost {
-    pub(super) fn new(running: Rc<Core>, core: seam::Core, config: &CoreConfig) -> CoreHost {
-        CoreHost { running, core, dsync: config.dsync, reads_only: config.reads_only }
+impl CoreBackend {
+    pub(super) fn new(running: Rc<Core>, core: traits::Core, config: &CoreConfig) -> CoreBackend {
+        CoreBackend { running, core, dsync: config.dsync, reads_only: config.reads_only }
     }
 
     /// A blocking call on the helper.
@@ -50,7 +50,7 @@ impl CoreHost {
     }
 }
 
-impl Host for CoreHost {
+impl IoBackend for CoreBackend {
     type File = CoreFile;
     type Buf = CoreBuf;
     type Listener = CoreListener;
@@ -61,7 +61,7 @@ impl Host for CoreHost {
     type Sender<T: Send + 'static> = CoreSender<T>;
     type Receiver<T: Send + 'static> = CoreReceiver<T>;
 
-    fn core(&self) -> seam::Core {
+    fn core(&self) -> traits::Core {
         self.core
     }
 

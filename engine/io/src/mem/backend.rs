@@ -14,7 +14,7 @@ use super::stream::{MemListener, MemParts, MemStream};
 use super::trace::What;
 use super::wait::{OpWait, Sleep};
 use super::world::MemWorld;
-use crate::seam::{Access, Core, Host, Lock, Mono, PathKind, Space};
+use crate::traits::{Access, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::cell::{RefCell, RefMut};
 use std::future::{Future, poll_fn};
@@ -41,12 +41,12 @@ pub(super) struct Inner {
 
 /// The host of a simulated core.
 #[derive(Clone)]
-pub struct MemHost(pub(super) Rc<Inner>);
+pub struct MemBackend(pub(super) Rc<Inner>);
 
-impl MemHost {
-    pub(super) fn new(process: Rc<Process>, world: MemWorld, core: Core) -> MemHost {
+impl MemBackend {
+    pub(super) fn new(process: Rc<Process>, world: MemWorld, core: Core) -> MemBackend {
         let clock = CoreClock::draw(&process.fate, core.0, world.0.uptime.get());
-        MemHost(Rc::new(Inner { process, world, core, clock }))
+        MemBackend(Rc::new(Inner { process, world, core, clock }))
     }
 
     /// Kills the process, all its cores at once, after so many more polls: for a moment that only the one who is in it
@@ -82,8 +82,8 @@ impl MemHost {
         effect: impl FnOnce(&mut Disk) -> T + 'static,
     ) -> OpWait<T> {
         let delay = self.disk().delay(target, base_nanos, bytes);
-        let host = self.clone();
-        self.0.process.complete_after(delay, move || effect(&mut host.disk()))
+        let backend = self.clone();
+        self.0.process.complete_after(delay, move || effect(&mut backend.disk()))
     }
 
     /// There and back, for a connection.
@@ -126,16 +126,16 @@ impl MemHost {
         path: &Path,
         effect: impl FnOnce(&mut Disk, &Path) -> io::Result<T> + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        let (host, path) = (self.clone(), path.to_owned());
+        let (backend, path) = (self.clone(), path.to_owned());
         async move {
-            host.0.process.trace.bytes(What::Name, path.as_os_str().as_encoded_bytes());
+            backend.0.process.trace.bytes(What::Name, path.as_os_str().as_encoded_bytes());
             let target = path.clone();
             if matches!(what, "rename" | "remove" | "flush directory") {
-                host.changes(Target::Path(&target));
+                backend.changes(Target::Path(&target));
             }
-            let wait = host.disk_op(Target::Path(&target), NAME_NANOS, 0, move |disk| effect(disk, &path));
+            let wait = backend.disk_op(Target::Path(&target), NAME_NANOS, 0, move |disk| effect(disk, &path));
             let result = wait.await;
-            host.0.world.0.fate.tell(|| {
+            backend.0.world.0.fate.tell(|| {
                 let failed = result.as_ref().err().map(|e| format!(": {e}")).unwrap_or_default();
                 format!("{what} {}{failed}", target.display())
             });
@@ -156,17 +156,17 @@ fn timer_lateness(fate: &Fate) -> u64 {
 }
 
 struct Locked {
-    host: MemHost,
+    backend: MemBackend,
     path: PathBuf,
 }
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        self.host.disk().unlock(&self.path, self.host.owner());
+        self.backend.disk().unlock(&self.path, self.backend.owner());
     }
 }
 
-impl Host for MemHost {
+impl IoBackend for MemBackend {
     type File = MemFile;
     type Buf = MemBuf;
     type Listener = MemListener;
@@ -243,9 +243,9 @@ impl Host for MemHost {
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<MemFile>> + 'static {
-        let (host, owner) = (self.clone(), self.owner());
+        let (backend, owner) = (self.clone(), self.owner());
         let open = self.name_op("open", path, move |disk, path| disk.open(path, access, owner));
-        async move { Ok(MemFile::new(host, open.await?, access)) }
+        async move { Ok(MemFile::new(backend, open.await?, access)) }
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = io::Result<()>> + 'static {
@@ -284,35 +284,35 @@ impl Host for MemHost {
     }
 
     fn lock(&self, path: &Path) -> impl Future<Output = io::Result<Lock>> + 'static {
-        let host = self.clone();
+        let backend = self.clone();
         let lock = self.name_op("lock", path, move |disk, path| {
-            disk.lock(path, host.owner())?;
-            Ok(Locked { host, path: path.to_owned() })
+            disk.lock(path, backend.owner())?;
+            Ok(Locked { backend, path: path.to_owned() })
         });
         async move { Ok(Lock(Box::new(lock.await?))) }
     }
 
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<MemListener>> + 'static {
-        let host = self.clone();
+        let backend = self.clone();
         async move {
-            if let Some(place) = &host.0.world.0.place {
+            if let Some(place) = &backend.0.world.0.place {
                 place.check_own(address.ip())?;
             }
-            let (address, queue) = host.net().listen(address, host.owner())?;
-            Ok(MemListener::new(host, address, queue))
+            let (address, queue) = backend.net().listen(address, backend.owner())?;
+            Ok(MemListener::new(backend, address, queue))
         }
     }
 
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<MemStream>> + 'static {
-        let host = self.clone();
+        let backend = self.clone();
         async move {
-            host.0.process.trace.event(What::Connect, u64::from(address.port()), 0);
-            let end = host.reach(address).await;
-            host.0.process.fate.tell(|| match &end {
+            backend.0.process.trace.event(What::Connect, u64::from(address.port()), 0);
+            let end = backend.reach(address).await;
+            backend.0.process.fate.tell(|| match &end {
                 Ok(end) => format!("connect to {address}: connection {}", end.luck().id),
                 Err(e) => format!("connect to {address}: {e}"),
             });
-            Ok(MemStream::new(host, end?))
+            Ok(MemStream::new(backend, end?))
         }
     }
 

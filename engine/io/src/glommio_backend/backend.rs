@@ -11,7 +11,7 @@ use super::stream::{GlommioParts, GlommioStream};
 use crate::local::Notify;
 use crate::real::cores::DsyncMethod;
 use crate::real::{blocking as calls, senses};
-use crate::seam::{Access, Buf, Core, Host, Lock, Mono, PathKind, Space};
+use crate::traits::{Access, Buf, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::timer::Timer;
 use std::cell::Cell;
@@ -38,11 +38,11 @@ struct Inner {
 
 /// The host of a real core.
 #[derive(Clone)]
-pub struct GlommioHost(Rc<Inner>);
+pub struct GlommioBackend(Rc<Inner>);
 
-impl GlommioHost {
-    pub(super) fn new(core: Core, config: &GlommioConfig) -> GlommioHost {
-        GlommioHost(Rc::new(Inner {
+impl GlommioBackend {
+    pub(super) fn new(core: Core, config: &GlommioConfig) -> GlommioBackend {
+        GlommioBackend(Rc::new(Inner {
             core,
             dedicated: !config.spin.is_zero(),
             dsync: config.dsync,
@@ -76,8 +76,8 @@ impl GlommioHost {
         &self,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> impl Future<Output = io::Result<T>> + 'static {
-        let host = self.clone();
-        async move { host.own_task(blocking(call)).await }
+        let backend = self.clone();
+        async move { backend.own_task(blocking(call)).await }
     }
 
     /// Waits until every operation has ended: the executor's memory is theirs until then.
@@ -113,7 +113,7 @@ pub(super) fn yield_to_reactor() -> impl Future<Output = ()> + 'static {
     })
 }
 
-impl Host for GlommioHost {
+impl IoBackend for GlommioBackend {
     type File = GlommioFile;
     type Buf = GlommioBuf;
     type Listener = GlommioListener;
@@ -188,13 +188,13 @@ impl Host for GlommioHost {
     }
 
     fn open(&self, path: &Path, access: Access) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
-        let (host, path) = (self.clone(), path.to_owned());
+        let (backend, path) = (self.clone(), path.to_owned());
         async move {
             if let Some(directory) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                probe::probe(directory.to_owned(), host.core()).await?;
+                probe::probe(directory.to_owned(), backend.core()).await?;
             }
             // A descriptor that arrives when nobody waits any more must be closed by somebody.
-            host.clone().own_task(file::open(host, path, access)).await
+            backend.clone().own_task(file::open(backend, path, access)).await
         }
     }
 
@@ -245,8 +245,8 @@ impl Host for GlommioHost {
     }
 
     fn listen(&self, address: SocketAddr) -> impl Future<Output = io::Result<GlommioListener>> + 'static {
-        let host = self.clone();
-        async move { GlommioListener::new(&host, address) }
+        let backend = self.clone();
+        async move { GlommioListener::new(&backend, address) }
     }
 
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<GlommioStream>> + 'static {

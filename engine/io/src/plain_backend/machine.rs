@@ -1,9 +1,9 @@
 //! The real machine without io_uring.
 
 use super::poller::Poller;
-use crate::executor::{self, Core, CoreConfig, CoreHost, CoreRxHalf, CoreTxHalf, Helper, Reactor};
+use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
 use crate::real::cores;
-use crate::seam::{self, Machine};
+use crate::traits::{self, Machine};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ impl PlainMachine {
 }
 
 impl Machine for PlainMachine {
-    type Host = CoreHost;
+    type Backend = CoreBackend;
 
     fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (CoreTxHalf<T>, CoreRxHalf<T>) {
         executor::channel(capacity)
@@ -33,7 +33,7 @@ impl Machine for PlainMachine {
 
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
-        M: FnOnce(CoreHost) -> F + Send + 'static,
+        M: FnOnce(CoreBackend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
         cores::check(mains.len(), &self.config.cpus, self.config.spin)?;
@@ -42,7 +42,7 @@ impl Machine for PlainMachine {
 }
 
 /// A core with a poller, on this thread.
-fn core(core: seam::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
+fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), HELPERS)?;
     let writer = Helper::start(&format!("writer-{}", core.0), 1)?;
     cores::pin(config.cpus[core.0])?;

@@ -1,10 +1,10 @@
 //! The host on glommio 0.9 and io_uring. Everything that glommio does wrong or leaves open is put right here,
 //! and nowhere else; nothing of its shape gets out.
 
+mod backend;
 mod blocking;
 mod channel;
 mod file;
-mod host;
 mod listener;
 mod machine;
 mod preflight;
@@ -14,9 +14,9 @@ mod stream;
 mod tests;
 
 pub use crate::real::cores::{DsyncMethod, SPIN_DEDICATED, cpus_allowed};
+pub use backend::GlommioBackend;
 pub use channel::{GlommioReceiver, GlommioRxHalf, GlommioSender, GlommioTxHalf};
 pub use file::{GlommioBuf, GlommioFile};
-pub use host::GlommioHost;
 pub use listener::GlommioListener;
 pub use machine::{GlommioConfig, GlommioMachine};
 pub use preflight::{PreflightReport, preflight};

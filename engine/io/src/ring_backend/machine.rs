@@ -2,9 +2,9 @@
 
 use super::preflight::{preflight, ring};
 use super::ring::Ring;
-use crate::executor::{self, Core, CoreConfig, CoreHost, CoreRxHalf, CoreTxHalf, Helper, Reactor};
+use crate::executor::{self, Core, CoreBackend, CoreConfig, CoreRxHalf, CoreTxHalf, Helper, Reactor};
 use crate::real::cores;
-use crate::seam::{self, Machine};
+use crate::traits::{self, Machine};
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ impl RingMachine {
 }
 
 impl Machine for RingMachine {
-    type Host = CoreHost;
+    type Backend = CoreBackend;
 
     fn channel<T: Send + 'static>(&mut self, capacity: usize) -> (CoreTxHalf<T>, CoreRxHalf<T>) {
         executor::channel(capacity)
@@ -31,7 +31,7 @@ impl Machine for RingMachine {
 
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
-        M: FnOnce(CoreHost) -> F + Send + 'static,
+        M: FnOnce(CoreBackend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
         cores::check(mains.len(), &self.config.cpus, self.config.spin)?;
@@ -41,7 +41,7 @@ impl Machine for RingMachine {
 }
 
 /// A core with a ring, on this thread.
-fn core(core: seam::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
+fn core(core: traits::Core, config: &CoreConfig) -> io::Result<Rc<Core>> {
     let helper = Helper::start(&format!("helper-{}", core.0), 1)?;
     cores::pin(config.cpus[core.0])?;
     let (uring, _) = ring()?;

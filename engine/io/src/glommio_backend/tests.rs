@@ -1,8 +1,8 @@
 //! What only the real host owes: refusals before any core starts, descriptors as they must be, nothing leaked.
 
-use super::{DsyncMethod, GlommioConfig, GlommioHost, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
+use super::{DsyncMethod, GlommioBackend, GlommioConfig, GlommioMachine, SPIN_DEDICATED, cpus_allowed};
 use crate::local::join2;
-use crate::{Access, Host, Listener, Machine, Stream};
+use crate::{Access, IoBackend, Listener, Machine, Stream};
 use std::future::Future;
 use std::io::ErrorKind;
 use std::os::fd::RawFd;
@@ -16,13 +16,13 @@ fn config(probe_dir: &Path) -> GlommioConfig {
     GlommioConfig { cpus, spin: SPIN_DEDICATED, dsync: DsyncMethod::ODsync, probe_dir }
 }
 
-fn run<F: Future<Output = ()> + 'static>(main: impl FnOnce(GlommioHost, PathBuf) -> F + Send + 'static) {
+fn run<F: Future<Output = ()> + 'static>(main: impl FnOnce(GlommioBackend, PathBuf) -> F + Send + 'static) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_owned();
-    GlommioMachine::new(config(dir.path())).run(vec![move |host| main(host, path)]).unwrap();
+    GlommioMachine::new(config(dir.path())).run(vec![move |backend| main(backend, path)]).unwrap();
 }
 
-async fn never_runs(_: GlommioHost) {
+async fn never_runs(_: GlommioBackend) {
     unreachable!("no main starts on a machine that is refused");
 }
 
@@ -51,8 +51,8 @@ fn a_core_that_cannot_start_stops_all_of_them() {
 
 #[test]
 fn the_probe_file_is_gone_when_the_main_starts() {
-    run(|host, dir| async move {
-        assert!(host.list_dir(&dir).await.unwrap().is_empty());
+    run(|backend, dir| async move {
+        assert!(backend.list_dir(&dir).await.unwrap().is_empty());
     });
 }
 
@@ -74,15 +74,15 @@ fn flags(fd: RawFd) -> Option<libc::c_int> {
 
 #[test]
 fn durable_files_have_a_descriptor_with_o_dsync_and_all_are_closed_on_exec() {
-    run(|host, dir| async move {
+    run(|backend, dir| async move {
         let path = dir.join("f");
-        let file = host.open(&path, Access::DURABLE).await.unwrap();
+        let file = backend.open(&path, Access::DURABLE).await.unwrap();
         let all = flags_of(&path);
         assert_eq!(all.iter().filter(|flags| **flags & libc::O_DSYNC != 0).count(), 1, "{all:?}");
         assert!(all.iter().all(|flags| flags & libc::O_CLOEXEC != 0), "{all:?}");
         drop(file);
-        let _volatile = host.open(&path, Access::WRITE).await.unwrap();
-        crate::contract::eventually(&host, "only the ordinary descriptor is left", || {
+        let _volatile = backend.open(&path, Access::WRITE).await.unwrap();
+        crate::contract::eventually(&backend, "only the ordinary descriptor is left", || {
             let all = flags_of(&path);
             all.len() == 1 && all[0] & libc::O_DSYNC == 0
         })
@@ -92,10 +92,10 @@ fn durable_files_have_a_descriptor_with_o_dsync_and_all_are_closed_on_exec() {
 
 #[test]
 fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
-    run(|host, _| async move {
-        let listener = host.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let (client, server) = join2(host.connect(listener.local_addr()), listener.accept()).await;
-        let server = host.adopt(server.unwrap().detach()).unwrap();
+    run(|backend, _| async move {
+        let listener = backend.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let (client, server) = join2(backend.connect(listener.local_addr()), listener.accept()).await;
+        let server = backend.adopt(server.unwrap().detach()).unwrap();
         for stream in [client.unwrap(), server] {
             assert!(flags(stream.fd()).unwrap() & libc::O_CLOEXEC != 0);
             // SAFETY: the descriptor is open; the borrowed socket is never closed.
@@ -107,12 +107,12 @@ fn sockets_are_closed_on_exec_and_do_not_delay_small_packets() {
 
 #[test]
 fn abandoned_opens_close_what_they_opened() {
-    run(|host, dir| async move {
+    run(|backend, dir| async move {
         let path = dir.join("f");
-        drop(host.open(&path, Access::WRITE).await.unwrap());
+        drop(backend.open(&path, Access::WRITE).await.unwrap());
         for _ in 0..50 {
-            crate::contract::poll_once_and_drop(host.open(&path, Access::READ)).await;
+            crate::contract::poll_once_and_drop(backend.open(&path, Access::READ)).await;
         }
-        crate::contract::eventually(&host, "no descriptor is left", || flags_of(&path).is_empty()).await;
+        crate::contract::eventually(&backend, "no descriptor is left", || flags_of(&path).is_empty()).await;
     });
 }

@@ -78,25 +78,25 @@ pub struct Space {
 /// A machine: makes the channels between cores, then runs one host on each core until all return.
 pub trait Machine: Sized {
     /// What each core's future is handed.
-    type Host: Host;
+    type Backend: IoBackend;
 
     /// A bounded channel between two cores, made before they start.
     fn channel<T: Send + 'static>(
         &mut self,
         capacity: usize,
-    ) -> (<Self::Host as Host>::TxHalf<T>, <Self::Host as Host>::RxHalf<T>);
+    ) -> (<Self::Backend as IoBackend>::TxHalf<T>, <Self::Backend as IoBackend>::RxHalf<T>);
 
     /// Runs `mains.len()` cores, each with its own main future, and returns when all have returned. A panic on
     /// one core takes the process down (real hosts) or unwinds out of here (simulated ones).
     fn run<M, F>(self, mains: Vec<M>) -> io::Result<()>
     where
-        M: FnOnce(Self::Host) -> F + Send + 'static,
+        M: FnOnce(Self::Backend) -> F + Send + 'static,
         F: Future<Output = ()> + 'static;
 }
 
 /// One core's door to the machine. Cheap to clone; never leaves its core.
 #[allow(clippy::module_name_repetitions)]
-pub trait Host: Clone + 'static {
+pub trait IoBackend: Clone + 'static {
     /// A direct file.
     type File: File<Buf = Self::Buf>;
     /// An aligned buffer for file writes.
