@@ -7,9 +7,11 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_log::recovery::{self, Replay};
-use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec};
+use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, RollLimits, ShardLog, ShardLogSpec};
 use flumen_model::node::limits::{FILL_PIECE_BYTES, FILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Pieces, Result, ShardId, TopicId};
+use flumen_model::{
+    Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
+};
 use flumen_replication::{Conf, Entry, Index, Point, ReplicaId, Term};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,54 +20,58 @@ use std::rc::Rc;
 /// Where a backup comes from.
 pub trait Original {
     /// The state of a group, as [`crate::Shard::image`] gives it.
-    fn image(&mut self, group: GroupId) -> impl Future<Output = Result<Bytes>>;
+    fn image(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
     /// Some records, as [`crate::Shard::records`] gives them.
-    fn records(&mut self, group: GroupId, range: (Offset, Offset)) -> impl Future<Output = Result<Records>>;
+    fn records(
+        &mut self,
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> impl Future<Output = Result<Records>>;
     /// So many records are to be copied.
     fn expect(&mut self, records: u64);
 }
 
 /// The state machines, which nobody reads here.
 #[derive(Default)]
-struct Machines(RefCell<BTreeMap<GroupId, Bytes>>);
+struct Machines(RefCell<BTreeMap<RaftGroupId, Bytes>>);
 
 fn was_started() -> Error {
     Error::new(Code::InvalidRequest, "a node has run on this backup since: back up into an empty directory")
 }
 
 impl Replay for Machines {
-    fn restore(&mut self, group: GroupId, state: &GroupState) -> Result<()> {
-        self.0.get_mut().insert(group, state.machine.clone());
+    fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()> {
+        self.0.get_mut().insert(raft_group, state.machine.clone());
         Ok(())
     }
 
-    fn apply(&mut self, _: GroupId, _: &Entry) -> Result<Option<Offset>> {
+    fn apply(&mut self, _: RaftGroupId, _: &Entry) -> Result<Option<Offset>> {
         Err(was_started())
     }
 
-    fn log_start(&self, _: GroupId, _: &Entry) -> Option<Offset> {
+    fn log_start(&self, _: RaftGroupId, _: &Entry) -> Option<Offset> {
         None
     }
 }
 
 impl LogEvents for Machines {
-    fn durable(&self, _: &[(GroupId, u64)]) {}
+    fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        Some(self.0.borrow().get(&group).cloned().unwrap_or_default())
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        Some(self.0.borrow().get(&raft_group).cloned().unwrap_or_default())
     }
 
-    fn large_machine(&self, group: GroupId) -> Option<Pieces> {
+    fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let whole = self
-            .machine_snapshot(group)
-            .filter(|whole| group.is_state() && whole.len() > FILL_PIECE_BYTES)?;
+            .machine_snapshot(raft_group)
+            .filter(|whole| raft_group.is_state() && whole.len() > FILL_PIECE_BYTES)?;
         let pieces: Vec<_> = whole.chunks(FILL_PIECE_BYTES).map(|piece| whole.slice_ref(piece)).collect();
         Some(Pieces { bytes: whole.len(), pieces: Box::new(pieces.into_iter()) })
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, _: GroupId) -> RollLimits {
+    fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: FILL_SEGMENT_BYTES, segment_ms: u64::MAX }
     }
 }
@@ -86,7 +92,7 @@ impl<B: IoBackend> BackupShard<B> {
     pub async fn open(backend: &B, spec: ShardLogSpec) -> Result<BackupShard<B>> {
         let (id, mut machines) = (spec.shard, Machines::default());
         let log = recovery::recover(backend, spec, &mut machines).await?.log;
-        if log.groups().iter().any(|group| group.state().hard_state.vote != ReplicaId::NONE) {
+        if log.raft_groups().iter().any(|raft_group| raft_group.state().hard_state.vote != ReplicaId::NONE) {
             return Err(was_started());
         }
         Ok(BackupShard { backend: backend.clone(), id, log, machines: Rc::new(machines) })
@@ -120,8 +126,8 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn keep_state(&self, group: GroupId, image: &GroupState) -> Result<()> {
-        for id in [GroupId::METADATA, GroupId::POSITIONS] {
+    pub async fn keep_state(&self, raft_group: RaftGroupId, image: &RaftGroupState) -> Result<()> {
+        for id in [RaftGroupId::METADATA, RaftGroupId::POSITIONS] {
             self.make(
                 id,
                 (TopicId::INTERNAL, PartitionNumber(id.0 as u32)),
@@ -129,7 +135,7 @@ impl<B: IoBackend> BackupShard<B> {
             )
             .await;
         }
-        self.finish(&self.log.group(group).expect("it was just made"), image).await
+        self.finish(&self.log.raft_group(raft_group).expect("it was just made"), image).await
     }
 
     /// Makes the partitions that a view places here, and deletes those that it does not have.
@@ -137,10 +143,10 @@ impl<B: IoBackend> BackupShard<B> {
     /// # Errors
     /// What the disk says.
     pub async fn follow(&self, view: &MetadataView) -> Result<()> {
-        let groups = self.log.groups().into_iter().map(|log| log.group());
-        groups
-            .filter(|group| !group.is_state() && view.partition(*group).is_none())
-            .for_each(|group| self.log.remove_group(group));
+        let raft_groups = self.log.raft_groups().into_iter().map(|log| log.raft_group());
+        raft_groups
+            .filter(|raft_group| !raft_group.is_state() && view.partition(*raft_group).is_none())
+            .for_each(|raft_group| self.log.remove_raft_group(raft_group));
         for topic in
             self.log.stored_topics().await?.into_iter().filter(|topic| view.topic_by_id(*topic).is_none())
         {
@@ -148,9 +154,9 @@ impl<B: IoBackend> BackupShard<B> {
         }
         // In the order of their ids: a start takes one that is missing among older ones for lost.
         let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
-        here.sort_unstable_by_key(|(_, placed, _)| placed.group);
+        here.sort_unstable_by_key(|(_, placed, _)| placed.raft_group);
         for (topic, placed, _) in here {
-            self.make(placed.group, (topic.id, placed.number), placed.born.lowest).await;
+            self.make(placed.raft_group, (topic.id, placed.number), placed.born.lowest).await;
         }
         Ok(())
     }
@@ -161,24 +167,25 @@ impl<B: IoBackend> BackupShard<B> {
     /// The original's, the disk's, or that their histories differ.
     pub async fn copy(
         &self,
-        group: GroupId,
-        mut image: GroupState,
+        raft_group: RaftGroupId,
+        mut image: RaftGroupState,
         original: &mut impl Original,
     ) -> Result<()> {
-        let log = self.log.group(group).expect("the metadata were followed");
+        let log = self.log.raft_group(raft_group).expect("the metadata were followed");
         check_history(&log.state(), &image)?;
         self.log.follow_image(&log, &image, log.high_watermark());
         let mut unkept_bytes = 0;
         while log.high_watermark() < image.next_offset {
             let from = log.high_watermark();
-            match original.records(group, (from, image.next_offset)).await {
+            match original.records(raft_group, (from, image.next_offset)).await {
                 Ok(Records { runs, end }) => {
                     self.log.copy(&log, &image, (&runs, end), &*self.machines).await?;
                     unkept_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
                 // Retention may have been faster.
                 Err(error) if error.code == Code::OffsetOutOfRange => {
-                    let start = GroupState::decode(original.image(group).await?, group)?.log_start;
+                    let start =
+                        RaftGroupState::decode(original.image(raft_group).await?, raft_group)?.log_start;
                     image.log_start =
                         Some(start.min(image.next_offset)).filter(|start| *start > from).ok_or(error)?;
                     self.log.follow_image(&log, &image, from);
@@ -198,27 +205,32 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn keep_part(&self, group: GroupId) -> Result<Offset> {
-        let log = self.log.group(group).expect("the metadata were followed");
+    pub async fn keep_part(&self, raft_group: RaftGroupId) -> Result<Offset> {
+        let log = self.log.raft_group(raft_group).expect("the metadata were followed");
         self.checkpoint(&log).await.map(|()| log.high_watermark())
     }
 
-    async fn make(&self, group: GroupId, (topic, number): (TopicId, PartitionNumber), replica: ReplicaId) {
-        if self.log.group(group).is_none() {
+    async fn make(
+        &self,
+        raft_group: RaftGroupId,
+        (topic, number): (TopicId, PartitionNumber),
+        replica: ReplicaId,
+    ) {
+        if self.log.raft_group(raft_group).is_none() {
             self.wait_room().await;
             let birth = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
-            self.log.create_group(group, topic, number, replica, birth);
+            self.log.create_raft_group(raft_group, topic, number, replica, birth);
         }
     }
 
     /// The machine comes last: it speaks of all records of its image.
-    async fn finish(&self, log: &Rc<GroupLog<B>>, image: &GroupState) -> Result<()> {
+    async fn finish(&self, log: &Rc<RaftGroupLog<B>>, image: &RaftGroupState) -> Result<()> {
         self.log.follow_image(log, image, image.next_offset);
-        self.machines.0.borrow_mut().insert(log.group(), image.machine.clone());
+        self.machines.0.borrow_mut().insert(log.raft_group(), image.machine.clone());
         self.checkpoint(log).await
     }
 
-    async fn checkpoint(&self, log: &Rc<GroupLog<B>>) -> Result<()> {
+    async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>) -> Result<()> {
         self.wait_room().await;
         self.log.checkpoint(log, &*self.machines).await?;
         self.log.hurry();
@@ -234,7 +246,7 @@ impl<B: IoBackend> BackupShard<B> {
 }
 
 /// Refuses an original that has lost records since they were copied: here may be the only ones.
-fn check_history(own: &GroupState, image: &GroupState) -> Result<()> {
+fn check_history(own: &RaftGroupState, image: &RaftGroupState) -> Result<()> {
     let is_rewritten =
         image.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
     // Offsets jump ahead after a loss, so only the term shows it.
@@ -257,11 +269,11 @@ fn check_history(own: &GroupState, image: &GroupState) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn state(term: u32, offsets: std::ops::Range<u64>) -> GroupState {
+    fn state(term: u32, offsets: std::ops::Range<u64>) -> RaftGroupState {
         let start = Point { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
         let (log_start, next_offset) = (Offset(offsets.start), Offset(offsets.end));
-        let empty = GroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
-        GroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }
+        let empty = RaftGroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
+        RaftGroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod tests;
 use crate::metadata::{MetadataView, Node, NodeState, Places};
 use even::Level;
 use flumen_model::node::limits::REPLICAS_MAX;
-use flumen_model::{GroupId, NodeId};
+use flumen_model::{NodeId, RaftGroupId};
 use layout::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub struct Weight {
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The partitions that have a leader. The others cannot move. None takes all for led, and empty.
-    pub led: Option<BTreeMap<GroupId, Weight>>,
+    pub led: Option<BTreeMap<RaftGroupId, Weight>>,
     /// Nodes that have been away for too long.
     pub dead: BTreeSet<NodeId>,
     /// Nodes whose disks take no more.
@@ -49,7 +49,7 @@ pub struct Facts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The partition.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Where it was wanted when the plan was made.
     pub from: Places,
     /// Where it shall be.

@@ -12,7 +12,7 @@ use crate::oneshot::Taker;
 use crate::positions::{self, Positions};
 use crate::retention::RetentionCoordinator;
 use crate::shard::Shard;
-use crate::state_group::{StateGroup, StateMachine};
+use crate::state_machine::{ReplicatedStateMachine, StateMachine};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
@@ -111,9 +111,9 @@ pub(crate) type PositionOutcome = Taker<Result<Result<positions::Outcome>>>;
 /// The control groups, and what shard 0 knows of its followers.
 pub struct Control<B: IoBackend> {
     /// Group 0.
-    pub metadata: StateGroup<B, Metadata>,
+    pub metadata: ReplicatedStateMachine<B, Metadata>,
     /// Subscriptions' positions.
-    pub positions: StateGroup<B, Positions>,
+    pub positions: ReplicatedStateMachine<B, Positions>,
     /// Consumer groups.
     pub(crate) desk: Desk,
     node: NodeId,
@@ -137,8 +137,8 @@ pub struct Control<B: IoBackend> {
 
 impl<B: IoBackend> Control<B> {
     pub(crate) fn new(
-        metadata: StateGroup<B, Metadata>,
-        positions: StateGroup<B, Positions>,
+        metadata: ReplicatedStateMachine<B, Metadata>,
+        positions: ReplicatedStateMachine<B, Positions>,
         node: NodeId,
         limits: &Limits,
     ) -> Control<B> {

@@ -1,7 +1,7 @@
 //! Who leads which group. A shard knows it of its own replicas, and says so whenever it changes: nobody has to ask.
 
 use flumen_io::local::Notify;
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The group.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Where its leader is; none while it has none.
     pub leader: Option<(NodeId, ShardId)>,
     /// The leader's term, Kafka's leader epoch; 0 when the group is gone.
@@ -19,13 +19,13 @@ pub struct Leadership {
 /// What changed and was not told yet.
 #[derive(Default)]
 pub(crate) struct News {
-    changed: RefCell<BTreeMap<GroupId, Leadership>>,
+    changed: RefCell<BTreeMap<RaftGroupId, Leadership>>,
     more: Notify,
 }
 
 impl News {
     pub(crate) fn add(&self, leadership: Leadership) {
-        self.changed.borrow_mut().insert(leadership.group, leadership);
+        self.changed.borrow_mut().insert(leadership.raft_group, leadership);
         self.more.notify_one();
     }
 

@@ -12,11 +12,11 @@ pub mod groups;
 mod leadership;
 pub mod oneshot;
 pub mod partition;
+mod raft_replica;
 mod recent;
-mod replicated;
 pub mod retention;
 pub mod shard;
-pub mod state_group;
+pub mod state_machine;
 pub mod table;
 
 pub use flumen_log::superblock::Feature;
@@ -25,7 +25,7 @@ pub use flumen_state::{metadata, positions, producers, shares};
 pub use ack::{Ack, AckSink, Acks, Appended, Watcher};
 pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
-pub use replicated::{Answer, Peers, Records, Sources};
+pub use raft_replica::{Answer, Peers, Records, Sources};
 pub use shard::{
     Appetite, Behind, Dead, HoldReason, Inspected, RetentionStatus, Shard, ShardConfig, ShardStanding, Taken,
     batch_bytes_max, inspect,

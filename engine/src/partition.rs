@@ -15,16 +15,17 @@ pub(crate) use sharing::{Machine, no_share};
 use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::metadata::Replicas;
 use crate::producers::{BatchSequence, Check, ProducerState, Producers};
+use crate::raft_replica::{Role, is_alone};
 use crate::recent::Recent;
-use crate::replicated::{Role, is_alone};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::IoBackend;
-use flumen_log::{Damaged, GroupLog};
+use flumen_log::{Damaged, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
 use flumen_model::{
-    Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
+    Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
+    UnixMillis,
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, Refused, ReplicaId, Term};
 use load::Load;
@@ -46,8 +47,8 @@ pub(crate) fn move_log_start_command(to: Offset) -> Bytes {
 }
 
 /// The new log start that a partition's entry names, if it does.
-pub(crate) fn log_start_of(group: GroupId, entry: &Entry) -> Option<Offset> {
-    if group.is_state() || entry.kind != EntryKind::Command {
+pub(crate) fn log_start_of(raft_group: RaftGroupId, entry: &Entry) -> Option<Offset> {
+    if raft_group.is_state() || entry.kind != EntryKind::Command {
         return None;
     }
     let to = entry.data.strip_prefix(&MOVE_LOG_START)?;
@@ -63,7 +64,7 @@ type Watching = (Rc<dyn Watcher>, u64);
 
 /// One partition.
 pub struct Partition<B: IoBackend> {
-    pub(crate) log: Rc<GroupLog<B>>,
+    pub(crate) log: Rc<RaftGroupLog<B>>,
     pub(crate) topic: TopicId,
     pub(crate) number: PartitionNumber,
     /// `None` while acked data is missing: then it neither leads nor votes.
@@ -103,7 +104,7 @@ pub struct Partition<B: IoBackend> {
 
 impl<B: IoBackend> Partition<B> {
     pub(crate) fn new(
-        log: Rc<GroupLog<B>>,
+        log: Rc<RaftGroupLog<B>>,
         driver: Option<Driver>,
         machine: Machine,
         settings: Rc<TopicSettings>,
@@ -142,8 +143,8 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// The group's id.
-    pub fn group(&self) -> GroupId {
-        self.log.group()
+    pub fn raft_group(&self) -> RaftGroupId {
+        self.log.raft_group()
     }
 
     /// The topic's id.
@@ -240,7 +241,7 @@ impl<B: IoBackend> Partition<B> {
         if self.closed.get() {
             return Err(Error::new(
                 Code::UnknownTopic,
-                format!("the topic of group {} was deleted", self.group()),
+                format!("the topic of group {} was deleted", self.raft_group()),
             ));
         }
         Ok(())

@@ -47,18 +47,18 @@ use crate::figures::Figures;
 use crate::leadership::News;
 use crate::metadata::{self, MetadataView};
 use crate::partition::{Partition, move_log_start_command};
-use crate::replicated::{Peers, is_alone};
-use crate::table::{GroupTable, sorted_keys};
+use crate::raft_replica::{Peers, is_alone};
+use crate::table::{RaftGroupTable, sorted_keys};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::Traces;
 use flumen_log::segment::SegmentDamage;
-use flumen_log::{GroupLog, LogEvents, Pieces, RollLimits, ShardLog};
+use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
 use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::{Entry, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,13 +86,13 @@ pub struct Shard<B: IoBackend> {
     /// What recovery saw of groups that it could not put back.
     traces: Traces,
     /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
-    unread: RefCell<BTreeMap<GroupId, SegmentDamage>>,
+    unread: RefCell<BTreeMap<RaftGroupId, SegmentDamage>>,
     /// The groups of a first view are made: whatever comes now is new.
     has_view: Cell<bool>,
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.
-    strangers: RefCell<BTreeSet<GroupId>>,
+    strangers: RefCell<BTreeSet<RaftGroupId>>,
     seed: u64,
-    pub(crate) partitions: RefCell<GroupTable<Rc<Partition<B>>>>,
+    pub(crate) partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
     pub(crate) control: Option<Control<B>>,
     pub(crate) view: RefCell<MetadataView>,
     /// Where newer ones come in.
@@ -107,26 +107,26 @@ pub struct Shard<B: IoBackend> {
     timed: RefCell<Vec<Timed>>,
     timed_more: Notify,
     /// All that are given time, resting or not.
-    clocked: RefCell<BTreeSet<GroupId>>,
+    clocked: RefCell<BTreeSet<RaftGroupId>>,
     /// Groups that are led here and shall have other replicas.
-    ways: RefCell<BTreeMap<GroupId, Way>>,
+    ways: RefCell<BTreeMap<RaftGroupId, Way>>,
     /// The last tick, while there are any.
     awake_at: Cell<Option<u64>>,
     /// Those of them in which nothing happens.
-    resting: RefCell<BTreeMap<GroupId, Timed>>,
+    resting: RefCell<BTreeMap<RaftGroupId, Timed>>,
     /// Signs of life that have left.
     heartbeats: Cell<u64>,
     /// Which shards of other nodes are there.
     watch: Watch,
     /// Groups with something for the journal, gathered until [`Shard::flush`].
-    dirty: RefCell<Vec<GroupId>>,
+    dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
     slab: RefCell<BytesMut>,
     unflushed_bytes: Cell<usize>,
     /// Groups of deleted topics whose files are not purged yet.
-    retiring: RefCell<BTreeMap<TopicId, Vec<Rc<GroupLog<B>>>>>,
+    retiring: RefCell<BTreeMap<TopicId, Vec<Rc<RaftGroupLog<B>>>>>,
     /// Retired replicas whose files are gone, and whether the controller was told; until the metadata have forgotten them.
-    discarded: RefCell<BTreeMap<(GroupId, ReplicaId), bool>>,
+    discarded: RefCell<BTreeMap<(RaftGroupId, ReplicaId), bool>>,
     /// Deleted topics that a task of this shard is purging.
     pub(crate) purging: RefCell<BTreeSet<TopicId>>,
     /// Woken whenever commits were applied, for those who wait for more than one entry.
@@ -187,36 +187,38 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::WrongShard`] with the owner's number, [`Code::NotLeader`] where that is another node, or [`Code::UnknownTopic`].
-    pub fn partition(&self, group: GroupId) -> Result<Rc<Partition<B>>> {
-        if let Some(partition) = self.partitions.borrow().get(&group) {
+    pub fn partition(&self, raft_group: RaftGroupId) -> Result<Rc<Partition<B>>> {
+        if let Some(partition) = self.partitions.borrow().get(&raft_group) {
             return Ok(partition.clone());
         }
         let (view, here) = (self.view.borrow(), (self.node, self.id));
         let shard_of = |placed: &metadata::Partition| {
             placed.at(here).or(placed.on(self.node)).map(|replica| replica.shard)
         };
-        Err(match view.partition(group).map(|(_, placed)| shard_of(placed)) {
+        Err(match view.partition(raft_group).map(|(_, placed)| shard_of(placed)) {
             Some(None) => Error::new(
                 Code::NotLeader,
-                format!("group {group} lives on other nodes: refresh the metadata"),
+                format!("group {raft_group} lives on other nodes: refresh the metadata"),
             ),
             Some(Some(shard)) if shard != self.id => Error::new(
                 Code::WrongShard,
-                format!("group {group} lives on shard {shard}: connect with that shard wanted"),
+                format!("group {raft_group} lives on shard {shard}: connect with that shard wanted"),
             ),
-            Some(_) => {
-                Error::new(Code::NotReady, format!("group {group} is being made: try again after a moment"))
-            }
-            None => {
-                Error::new(Code::UnknownTopic, format!("there is no group {group}: refresh the metadata"))
-            }
+            Some(_) => Error::new(
+                Code::NotReady,
+                format!("group {raft_group} is being made: try again after a moment"),
+            ),
+            None => Error::new(
+                Code::UnknownTopic,
+                format!("there is no group {raft_group}: refresh the metadata"),
+            ),
         })
     }
 
     /// All partitions, by group.
     pub fn partitions(&self) -> Vec<Rc<Partition<B>>> {
         let partitions = self.partitions.borrow();
-        sorted_keys(&partitions).iter().map(|group| partitions[group].clone()).collect()
+        sorted_keys(&partitions).iter().map(|raft_group| partitions[raft_group].clone()).collect()
     }
 
     /// Whether the shard takes another append of this size now; else wait with [`Shard::wait_room`].
@@ -231,17 +233,17 @@ impl<B: IoBackend> Shard<B> {
 
     /// Waits until a batch for a partition would not be refused for want of room, and has the directory take on its format.
     /// Writes what was proposed before. A batch that could never be taken is let through, to be refused.
-    pub async fn wait_to_produce(&self, group: GroupId, bytes: usize) {
+    pub async fn wait_to_produce(&self, raft_group: RaftGroupId, bytes: usize) {
         if bytes > self.batch_bytes_max {
             return;
         }
         if bytes > ORDINARY_BATCH_BYTES_MAX {
-            self.take_on_large(group, bytes).await;
+            self.take_on_large(raft_group, bytes).await;
         }
         let until = self.backend.now().plus(FOLLOWERS_WAIT);
         loop {
             let crowded = !self.admits(bytes);
-            let partition = self.partitions.borrow().get(&group).cloned();
+            let partition = self.partitions.borrow().get(&raft_group).cloned();
             if self.closing.get()
                 || !(crowded
                     || partition.as_ref().is_some_and(|partition| !partition.takes(bytes, &self.limits)))
@@ -265,8 +267,14 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// What is wrong with the batch, the partition or the moment, with its code.
-    pub fn produce(&self, group: GroupId, batch: BytesMut, acks: Acks, ack: Option<Ack>) -> Result<()> {
-        let partition = self.partition(group)?;
+    pub fn produce(
+        &self,
+        raft_group: RaftGroupId,
+        batch: BytesMut,
+        acks: Acks,
+        ack: Option<Ack>,
+    ) -> Result<()> {
+        let partition = self.partition(raft_group)?;
         self.check_size(&partition, batch.len())?;
         if !self.admits(batch.len()) {
             return Err(Error::new(Code::Busy, "the journal is waiting for room: send again after a moment"));
@@ -302,16 +310,16 @@ impl<B: IoBackend> Shard<B> {
     pub fn flush(&self) {
         self.unflushed_bytes.set(0);
         let mut dirty = self.dirty.take();
-        for group in dirty.drain(..) {
-            let is_replicated = self.with_group(group, |replica| {
+        for raft_group in dirty.drain(..) {
+            let is_replicated = self.with_replica(raft_group, |replica| {
                 replica.dirty().set(false);
                 self.write_ready(replica);
                 !is_alone(replica.log())
             });
             // Of a state group somebody always waits, and a replica's answer is waited for elsewhere.
-            if group.is_state() || is_replicated == Some(true) {
+            if raft_group.is_state() || is_replicated == Some(true) {
                 self.log.hurry();
-            } else if let Some(partition) = self.partitions.borrow().get(&group) {
+            } else if let Some(partition) = self.partitions.borrow().get(&raft_group) {
                 partition.ack_memory();
                 if partition.is_awaited() {
                     self.log.hurry();
@@ -328,8 +336,8 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::OffsetOutOfRange`] above the high watermark, or what a produce would answer.
-    pub async fn trim(&self, group: GroupId, before: Offset) -> Result<Offset> {
-        let partition = self.partition(group)?;
+    pub async fn trim(&self, raft_group: RaftGroupId, before: Offset) -> Result<Offset> {
+        let partition = self.partition(raft_group)?;
         let end = partition.readable_end()?;
         if before > end {
             let message = format!("offset {before} is above the high watermark {end}");
@@ -378,32 +386,32 @@ impl<B: IoBackend> Shard<B> {
 }
 
 impl<B: IoBackend> LogEvents for Shard<B> {
-    fn durable(&self, readys: &[(GroupId, u64)]) {
-        for &(group, number) in readys {
-            self.with_group(group, |replica| self.advance(replica, Some(number)));
+    fn durable(&self, readys: &[(RaftGroupId, u64)]) {
+        for &(raft_group, number) in readys {
+            self.with_replica(raft_group, |replica| self.advance(replica, Some(number)));
         }
         self.progress.notify_all();
     }
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        if let Some(coming) = self.copies.machine_of(group) {
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        if let Some(coming) = self.copies.machine_of(raft_group) {
             return Some(coming);
         }
-        match (group, &self.control) {
-            (GroupId::METADATA, Some(control)) => Some(control.metadata.snapshot()),
-            (GroupId::POSITIONS, Some(control)) => Some(control.positions.snapshot()),
-            _ => Some(self.partitions.borrow().get(&group)?.machine_snapshot()),
+        match (raft_group, &self.control) {
+            (RaftGroupId::METADATA, Some(control)) => Some(control.metadata.snapshot()),
+            (RaftGroupId::POSITIONS, Some(control)) => Some(control.positions.snapshot()),
+            _ => Some(self.partitions.borrow().get(&raft_group)?.machine_snapshot()),
         }
     }
 
-    fn large_machine(&self, group: GroupId) -> Option<Pieces> {
-        let control = self.control.as_ref().filter(|_| group == GroupId::POSITIONS)?;
-        if self.copies.machine_of(group).is_some() { None } else { control.positions.large() }
+    fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
+        let control = self.control.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
+        if self.copies.machine_of(raft_group).is_some() { None } else { control.positions.large() }
     }
 
-    fn open_entries(&self, group: GroupId) -> Option<Vec<Entry>> {
-        let is_settled = !self.copies.is_writing(group);
-        self.with_group(group, |replica| {
+    fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
+        let is_settled = !self.copies.is_writing(raft_group);
+        self.with_replica(raft_group, |replica| {
             let mut driver = replica.driver().borrow_mut();
             let driver = driver.as_mut().filter(|_| is_settled)?;
             self.take_readys(replica, driver);
@@ -411,8 +419,8 @@ impl<B: IoBackend> LogEvents for Shard<B> {
         })?
     }
 
-    fn checkpointed(&self, group: GroupId, point: Point) {
-        self.with_group(group, |replica| {
+    fn checkpointed(&self, raft_group: RaftGroupId, point: Point) {
+        self.with_replica(raft_group, |replica| {
             // Where others follow, they may still need what lies before it.
             if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| is_alone(replica.log())) {
                 driver.compact(point);
@@ -420,8 +428,8 @@ impl<B: IoBackend> LogEvents for Shard<B> {
         });
     }
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
-        match self.partitions.borrow().get(&group) {
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
+        match self.partitions.borrow().get(&raft_group) {
             Some(partition) => {
                 let settings = partition.settings();
                 RollLimits {

@@ -1,6 +1,6 @@
 //! A table by group id whose hashing is fixed, so that two runs of one seed look at groups in the same order.
 
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
@@ -36,4 +36,4 @@ pub fn sorted_keys<K: Copy + Ord + Hash, T>(table: &ById<K, T>) -> Vec<K> {
 }
 
 /// Values by group id.
-pub type GroupTable<T> = ById<GroupId, T>;
+pub type RaftGroupTable<T> = ById<RaftGroupId, T>;

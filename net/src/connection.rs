@@ -10,7 +10,7 @@ use flumen_cores::Router;
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono, Stream};
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_wire::node::{FrameKind, encode_refusal};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ pub(crate) struct Connection<B: IoBackend> {
     /// What it was told of leaders, once it has asked.
     pub(crate) followed: RefCell<Option<Vec<Followed>>>,
     /// Queues of which somebody has records over this connection, whose number is no other's.
-    pub(crate) lent_from: RefCell<BTreeSet<GroupId>>,
+    pub(crate) lent_from: RefCell<BTreeSet<RaftGroupId>>,
     pub(crate) line: u64,
     /// Whether it has said that it reads under a name.
     pub(crate) is_reader: Cell<bool>,
@@ -119,8 +119,8 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Promises a reply to a request that the last read has brought, of a group if it names one.
-    pub(crate) fn promise(&self, kind: FrameKind, correlation: u32, group: Option<GroupId>) -> u64 {
-        self.out(|out| out.promise(kind, correlation, group, self.last_read.get()))
+    pub(crate) fn promise(&self, kind: FrameKind, correlation: u32, raft_group: Option<RaftGroupId>) -> u64 {
+        self.out(|out| out.promise(kind, correlation, raft_group, self.last_read.get()))
     }
 
     /// Whether the client takes its replies fast enough for more requests to be read.
@@ -275,8 +275,8 @@ impl<B: IoBackend> Connection<B> {
     /// Refuses a request.
     pub(crate) fn refuse(&self, slot: u64, error: &Error) {
         self.shard.figures().native.refused(error);
-        let group = self.outgoing.borrow().group(slot);
-        let leader = self.hint(error, group);
+        let raft_group = self.outgoing.borrow().raft_group(slot);
+        let leader = self.hint(error, raft_group);
         self.out(|out| out.refuse(slot, error, leader.as_ref()));
     }
 }

@@ -8,7 +8,7 @@ use flumen_cores::{Describe, GroupImage, MetadataVersion, MissingRecords, only};
 use flumen_engine::groups::{Ask, FetchOffsets};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_wire::{CopyReply, CopyRequest};
 
 pub(crate) const PIECE_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX / 2;
@@ -55,19 +55,19 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The leader of the metadata or of the committed offsets, once it has applied all that was acked before this call.
-    async fn confirmed_leader(&self, group: GroupId) -> Result<Place> {
+    async fn confirmed_leader(&self, raft_group: RaftGroupId) -> Result<Place> {
         if self.router.is_alone() {
             return Ok((self.shard.node(), self.shard.id()));
         }
         let (node, shard) =
-            self.router.leaders().of(group).and_then(|known| known.leader).ok_or_else(|| {
+            self.router.leaders().of(raft_group).and_then(|known| known.leader).ok_or_else(|| {
                 Error::new(
                     Code::NotReady,
                     "no controller or coordinator is known; a backup needs a majority of the nodes",
                 )
             })?;
         // The leader answers each of these only after it has committed an entry.
-        if group == GroupId::METADATA {
+        if raft_group == RaftGroupId::METADATA {
             self.router.ask_at(node, shard, MetadataVersion).await?;
         } else {
             let barrier = Ask::from(FetchOffsets { group: String::new(), of: None });
@@ -77,25 +77,25 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Whether it is certain that the cluster has no such partition.
-    async fn is_deleted(&self, group: GroupId) -> Result<bool> {
+    async fn is_deleted(&self, raft_group: RaftGroupId) -> Result<bool> {
         let newest = match self.router.is_alone() {
             true => 0,
             false => self.router.ask_controller(MetadataVersion).await?,
         };
         let view = self.shard.view();
-        Ok(view.version() >= newest && view.partition(group).is_none())
+        Ok(view.version() >= newest && view.partition(raft_group).is_none())
     }
 
     async fn copy_partition(
         &self,
-        &CopyRequest { group, from, to, .. }: &CopyRequest,
+        &CopyRequest { group: raft_group, from, to, .. }: &CopyRequest,
     ) -> Result<(Bytes, Offset)> {
-        let home = self.shard.view().partition(group).map(|(_, placed)| placed.replicas[0].place());
+        let home = self.shard.view().partition(raft_group).map(|(_, placed)| placed.replicas[0].place());
         let home = home.ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
-        let (node, shard) = self.elsewhere(group).unwrap_or(Ok(own))?;
+        let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(own))?;
         // Whoever answers this has all that was acked.
-        let described = only(self.router.ask_at(node, shard, Describe(vec![group])).await?)?;
+        let described = only(self.router.ask_at(node, shard, Describe(vec![raft_group])).await?)?;
         if let Some(from) = from {
             if from < described.log_start {
                 return Err(Error::new(
@@ -103,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
                     format!("offset {from} is deleted: go on at the log start"),
                 ));
             }
-            let records = self.router.ask_at(node, shard, MissingRecords(group, (from, to))).await?;
+            let records = self.router.ask_at(node, shard, MissingRecords(raft_group, (from, to))).await?;
             return Ok((records.runs.concat().into(), records.end));
         }
         if let Some(offset) = described.damaged_from {
@@ -112,6 +112,6 @@ impl<B: IoBackend> Connection<B> {
                 format!("it is damaged from offset {offset} on: see `flumen check`"),
             ));
         }
-        Ok((self.router.ask_at(node, shard, GroupImage(group)).await?, to))
+        Ok((self.router.ask_at(node, shard, GroupImage(raft_group)).await?, to))
     }
 }

@@ -8,7 +8,7 @@ use flumen_cores::{Append, FetchBounds, FetchPart, FetchedPart, Request, only};
 use flumen_engine::{AckSink, Acks, Leadership};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,42 +20,46 @@ pub(crate) type Place = (NodeId, ShardId);
 
 impl<B: IoBackend> Connection<B> {
     /// Where a partition is led, if that is not this shard. Nowhere is where nobody leads it now.
-    pub(crate) fn elsewhere(&self, group: GroupId) -> Option<Result<Place>> {
+    pub(crate) fn elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<Place>> {
         if self.router.is_alone() {
             return None;
         }
         let here = (self.shard.node(), self.shard.id());
-        let leader = match self.router.leaders().of(group) {
+        let leader = match self.router.leaders().of(raft_group) {
             Some(Leadership { leader, .. }) => leader,
             // This node has no replica: whoever shall lead it knows more.
-            None => self.shard.view().first_place(group)?.filter(|(node, _)| *node != here.0),
+            None => self.shard.view().first_place(raft_group)?.filter(|(node, _)| *node != here.0),
         };
         match leader {
             Some(place) if place == here => None,
             Some(place) => Some(Ok(place)),
             None => Some(Err(Error::new(
                 Code::NotReady,
-                format!("group {group} is choosing a leader: try again after a moment"),
+                format!("group {raft_group} is choosing a leader: try again after a moment"),
             ))),
         }
     }
 
     /// As [`Connection::elsewhere`] for records: clients that follow leaders are sent there.
-    pub(crate) fn records_elsewhere(&self, group: GroupId) -> Option<Result<Place>> {
-        let place = self.elsewhere(group)?;
+    pub(crate) fn records_elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<Place>> {
+        let place = self.elsewhere(raft_group)?;
         Some(place.and_then(|(node, shard)| match self.follows() {
             false => Ok((node, shard)),
             true => {
-                let message = format!("shard {shard} of node {node} leads group {group}: send it there");
+                let message = format!("shard {shard} of node {node} leads group {raft_group}: send it there");
                 Err(Error::new(Code::NotLeader, message))
             }
         }))
     }
 
     /// Asks a partition's leader, here or elsewhere.
-    pub(crate) async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Answer> {
+    pub(crate) async fn ask_leader<R: Request>(
+        &self,
+        raft_group: RaftGroupId,
+        request: R,
+    ) -> Result<R::Answer> {
         let here = (self.shard.node(), self.shard.id());
-        let (node, shard) = self.elsewhere(group).unwrap_or(Ok(here))?;
+        let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(here))?;
         self.router.ask_at(node, shard, request).await
     }
 
@@ -78,13 +82,13 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn pass_on(
         self: &Rc<Self>,
         (node, shard): Place,
-        group: GroupId,
+        raft_group: RaftGroupId,
         batch: BytesMut,
         (acks, slot): (Acks, Option<u64>),
     ) {
         let bytes = batch.len();
         self.passing_bytes.set(self.passing_bytes.get() + bytes);
-        let done = self.router.ask_at(node, shard, Append { batches: vec![(group, batch)], acks });
+        let done = self.router.ask_at(node, shard, Append { batches: vec![(raft_group, batch)], acks });
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| only(done.results));
@@ -100,12 +104,12 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn fetch_from(
         &self,
         place: Place,
-        (group, offset): (GroupId, Offset),
+        (raft_group, offset): (RaftGroupId, Offset),
         (bytes_max, bytes_min): (usize, usize),
         wait: Duration,
     ) -> Option<Result<FetchedPart>> {
         let bounds = FetchBounds { bytes_max, bytes_min, wait, was_refused: false };
-        let part = FetchPart { group, leader_epoch: None, offset, bytes_max };
+        let part = FetchPart { raft_group, leader_epoch: None, offset, bytes_max };
         match select2(self.router.fetch_at(place, bounds, part), self.ended.notified()).await {
             Either::Left(fetched) => Some(fetched),
             Either::Right(()) => None,

@@ -19,7 +19,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn commit_positions(&self, request: CommitAsMemberRequest) -> Result<()> {
         let view = self.shard.view();
         let entry = |position: Position| {
-            let home = view.home(position.group).ok_or_else(|| {
+            let home = view.partition_ref(position.group).ok_or_else(|| {
                 let message = format!("there is no group {}: refresh the metadata", position.group);
                 Error::new(Code::UnknownTopic, message)
             })?;
@@ -65,7 +65,7 @@ impl<B: IoBackend> Connection<B> {
         let view = self.shard.view();
         let position = |CommittedOffset { topic, partition, position }| {
             Some(CommittedPosition {
-                group: view.topic_by_id(topic)?.partition(partition)?.group,
+                group: view.topic_by_id(topic)?.partition(partition)?.raft_group,
                 offset: position.offset,
                 leader_epoch: u32::try_from(position.leader_epoch).unwrap_or(0),
                 commit_time: position.time,

@@ -16,7 +16,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Notify, select2, timeout};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
-use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
 use flumen_wire::node::{AnyRequest, FrameKind, Request, encode_reply};
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ impl<B: IoBackend> Connection<B> {
                 return Ok(());
             }
         };
-        let slot = self.promise(kind, correlation, group_of(&request));
+        let slot = self.promise(kind, correlation, raft_group_of(&request));
         match self.answer_now(correlation, &request) {
             Some(answer) => self.answer(slot, answer),
             None => {
@@ -301,13 +301,13 @@ impl<B: IoBackend> Connection<B> {
         let here = self.shard.node();
         let shards = self.shard.view().node(here).map_or(1, |node| u64::from(node.shards));
         let partition = |partition: &flumen_engine::metadata::Partition| PartitionMetadata {
-            group: partition.group,
+            group: partition.raft_group,
             shard: partition
                 .on(here)
-                .map_or(ShardId((partition.group.0 % shards) as u16), |replica| replica.shard),
+                .map_or(ShardId((partition.raft_group.0 % shards) as u16), |replica| replica.shard),
             leader_epoch: self
                 .shard
-                .partition(partition.group)
+                .partition(partition.raft_group)
                 .map_or(partition.leader_epoch_base, |own| own.leader_epoch().0),
         };
         let settings = self.shard.settings_of(topic);
@@ -326,26 +326,27 @@ impl<B: IoBackend> Connection<B> {
             return Err(Error::new(Code::InvalidRequest, message));
         }
         // Each leader is asked once, for all that it leads.
-        let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
+        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
         let mut described = BTreeMap::new();
-        for &group in distinct(&request.groups) {
-            match self.elsewhere(group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
-                Ok(place) => by_place.entry(place).or_default().push(group),
-                Err(error) => drop(described.insert(group, Err(error))),
+        for &raft_group in distinct(&request.groups) {
+            match self.elsewhere(raft_group).unwrap_or(Ok((self.shard.node(), self.shard.id()))) {
+                Ok(place) => by_place.entry(place).or_default().push(raft_group),
+                Err(error) => drop(described.insert(raft_group, Err(error))),
             }
         }
-        for ((node, shard), groups) in by_place {
-            match self.router.ask_at(node, shard, Describe(groups.clone())).await {
-                Ok(answers) => described.extend(groups.into_iter().zip(answers)),
-                Err(error) => described.extend(groups.into_iter().map(|group| (group, Err(error.clone())))),
+        for ((node, shard), raft_groups) in by_place {
+            match self.router.ask_at(node, shard, Describe(raft_groups.clone())).await {
+                Ok(answers) => described.extend(raft_groups.into_iter().zip(answers)),
+                Err(error) => described
+                    .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
             }
         }
-        let one = |&group: &GroupId| match described.get(&group) {
-            Some(Ok(found)) => description(group, found),
+        let one = |&raft_group: &RaftGroupId| match described.get(&raft_group) {
+            Some(Ok(found)) => description(raft_group, found),
             Some(Err(error)) if error.code != Code::NotLeader || self.follows() => {
-                undescribed(group, error.code)
+                undescribed(raft_group, error.code)
             }
-            _ => undescribed(group, Code::NotReady),
+            _ => undescribed(raft_group, Code::NotReady),
         };
         Ok(DescribeReply { groups: request.groups.iter().map(one).collect() })
     }
@@ -420,7 +421,7 @@ fn take_replication_factor(settings: &mut Vec<(String, String)>) -> Result<i16> 
 }
 
 /// The group whose records a request is about.
-fn group_of(request: &AnyRequest) -> Option<GroupId> {
+fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
     match request {
         AnyRequest::Fetch(request) => Some(request.group),
         AnyRequest::Subscribe(request) => Some(request.group),
@@ -459,9 +460,9 @@ fn changes(settings: Vec<(String, String)>) -> Result<Vec<(String, Change)>> {
     Ok(settings.into_iter().map(|(key, value)| (key, change(value))).collect())
 }
 
-fn description(group: GroupId, found: &Described) -> GroupDescription {
+fn description(raft_group: RaftGroupId, found: &Described) -> GroupDescription {
     GroupDescription {
-        group,
+        group: raft_group,
         error: None,
         log_start: found.log_start,
         high_watermark: found.high_watermark,
@@ -477,10 +478,10 @@ fn description(group: GroupId, found: &Described) -> GroupDescription {
     }
 }
 
-fn undescribed(group: GroupId, code: Code) -> GroupDescription {
+fn undescribed(raft_group: RaftGroupId, code: Code) -> GroupDescription {
     let zero = Offset(0);
     GroupDescription {
-        group,
+        group: raft_group,
         error: Some(code),
         log_start: zero,
         high_watermark: zero,

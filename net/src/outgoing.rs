@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use flumen_engine::Appended;
 use flumen_io::Mono;
-use flumen_model::{Error, GroupId};
+use flumen_model::{Error, RaftGroupId};
 use flumen_wire::node::{FrameKind, encode_refusal, encode_reply};
 use flumen_wire::{Leader, ProduceReply, ProduceRequest};
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ const PACK_BYTES: usize = 4096;
 #[derive(Debug)]
 enum Slot {
     /// Not known yet; the kind and correlation of the request, the group that it names, and when it came.
-    Open { kind: FrameKind, correlation: u32, group: Option<GroupId>, since: Mono },
+    Open { kind: FrameKind, correlation: u32, raft_group: Option<RaftGroupId>, since: Mono },
     /// Known, but another request before it is not answered yet.
     Ready(Reply),
 }
@@ -61,10 +61,10 @@ impl Outgoing {
         &mut self,
         kind: FrameKind,
         correlation: u32,
-        group: Option<GroupId>,
+        raft_group: Option<RaftGroupId>,
         since: Mono,
     ) -> u64 {
-        self.slots.push_back(Slot::Open { kind, correlation, group, since });
+        self.slots.push_back(Slot::Open { kind, correlation, raft_group, since });
         self.first + self.slots.len() as u64 - 1
     }
 
@@ -108,13 +108,13 @@ impl Outgoing {
     }
 
     /// The group that the request of a promise that is not kept names.
-    pub(crate) fn group(&self, slot: u64) -> Option<GroupId> {
+    pub(crate) fn raft_group(&self, slot: u64) -> Option<RaftGroupId> {
         self.asked(slot).2
     }
 
-    fn asked(&self, slot: u64) -> (FrameKind, u32, Option<GroupId>, Mono) {
+    fn asked(&self, slot: u64) -> (FrameKind, u32, Option<RaftGroupId>, Mono) {
         match self.slots[(slot - self.first) as usize] {
-            Slot::Open { kind, correlation, group, since } => (kind, correlation, group, since),
+            Slot::Open { kind, correlation, raft_group, since } => (kind, correlation, raft_group, since),
             Slot::Ready(_) => unreachable!("a request is answered once"),
         }
     }

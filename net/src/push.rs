@@ -9,7 +9,7 @@ use flumen_engine::{Partition, TailRead, Watch};
 use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
 use flumen_model::batch::Batches;
-use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
+use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_wire::node::{FEATURE_SKIP, encode_skip};
 use flumen_wire::{
     PushHead, SubscribeReply, SubscribeRequest, encode_push_end_led, encode_push_header, frame,
@@ -34,7 +34,7 @@ const LEADER_AGAIN: Duration = Duration::from_millis(100);
 struct Subscription<B: IoBackend> {
     /// Tells it from one that had the handle before.
     serial: u64,
-    group: GroupId,
+    raft_group: RaftGroupId,
     /// This shard's replica, if it has one.
     own: Option<(Rc<Partition<B>>, Watch)>,
     next: Offset,
@@ -86,7 +86,7 @@ impl<B: IoBackend> Subscriptions<B> {
 struct Turn<B: IoBackend> {
     handle: u32,
     serial: u64,
-    group: GroupId,
+    raft_group: RaftGroupId,
     own: Option<Rc<Partition<B>>>,
     from: Offset,
     bytes_max: usize,
@@ -139,7 +139,7 @@ impl<B: IoBackend> Connection<B> {
         }
         let one = Subscription {
             serial: subscriptions.count,
-            group: request.group,
+            raft_group: request.group,
             own,
             next: request.offset,
             credit: i64::from(credit),
@@ -210,7 +210,7 @@ impl<B: IoBackend> Connection<B> {
                 return Some(Turn {
                     handle,
                     serial: one.serial,
-                    group: one.group,
+                    raft_group: one.raft_group,
                     own: one.own.as_ref().map(|(partition, _)| partition.clone()),
                     from: one.next,
                     bytes_max: usize::try_from(one.credit).unwrap_or(0).min(DISK_BYTES_MAX),
@@ -221,7 +221,7 @@ impl<B: IoBackend> Connection<B> {
 
     fn take_turn(self: &Rc<Self>, turn: Turn<B>, slices: &mut Vec<Bytes>) {
         slices.clear();
-        match self.records_elsewhere(turn.group) {
+        match self.records_elsewhere(turn.raft_group) {
             None => {}
             Some(Err(error)) if error.code == Code::NotLeader => return self.end(&turn, &error),
             Some(leader) => return self.push_from_leader(turn, leader),
@@ -229,7 +229,7 @@ impl<B: IoBackend> Connection<B> {
         let Some(partition) = turn.own.clone() else {
             // Its topic is gone, or it has moved here: whoever subscribes again is told which.
             let moved = || Error::new(Code::NotReady, "the partition has moved: subscribe again");
-            return self.end(&turn, &self.shard.partition(turn.group).err().unwrap_or_else(moved));
+            return self.end(&turn, &self.shard.partition(turn.raft_group).err().unwrap_or_else(moved));
         };
         match partition.read_tail(turn.from, turn.bytes_max.min(PUSH_BYTES_MAX), slices) {
             Ok(TailRead::Hit) => {
@@ -260,7 +260,7 @@ impl<B: IoBackend> Connection<B> {
                     let count = this.subscriptions.borrow().by_handle.len().max(1);
                     let share = (this.push_bytes_max() / count).clamp(SHARE_BYTES_MIN, PUSH_BYTES_MAX);
                     let bytes = (turn.bytes_max.min(share), 1);
-                    this.fetch_from(place, (turn.group, turn.from), bytes, LEADER_WAIT).await
+                    this.fetch_from(place, (turn.raft_group, turn.from), bytes, LEADER_WAIT).await
                 }
                 Err(error) => Some(Err(error)),
             };
@@ -359,7 +359,7 @@ impl<B: IoBackend> Connection<B> {
             one.next = next;
             one.credit -= bytes as i64;
         }
-        let head = PushHead::new(turn.group, high_watermark, log_start);
+        let head = PushHead::new(turn.raft_group, high_watermark, log_start);
         self.out(|out| {
             out.pack(|pack| encode_push_header(turn.handle, head, bytes, pack));
             slices.drain(..).for_each(|slice| out.slice(slice));
@@ -389,7 +389,7 @@ impl<B: IoBackend> Connection<B> {
     fn end(self: &Rc<Self>, turn: &Turn<B>, error: &Error) {
         if self.subscriptions.borrow_mut().of(turn).is_some() {
             self.unsubscribe(turn.handle);
-            let leader = self.hint(error, Some(turn.group));
+            let leader = self.hint(error, Some(turn.raft_group));
             self.out(|out| out.pack(|pack| encode_push_end_led(turn.handle, error, leader.as_ref(), pack)));
         }
     }

@@ -7,7 +7,7 @@ use flumen_cores::{CountQueues, LeaveQueue, QueueStanding, SettleLent, TakenReco
 use flumen_engine::shares::{Holder, Member, Verdict as Meant};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_wire::{
     DescribeQueuesReply, DescribeQueuesRequest, LentRecords, QueueDescription, SettleRequest, TakeRequest,
     Verdict, encode_take_reply_header, frame,
@@ -27,26 +27,27 @@ impl<B: IoBackend> Connection<B> {
     /// Lends records to a worker, which loses them with this connection.
     pub(crate) async fn take(self: &Rc<Self>, correlation: u32, request: TakeRequest) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
-        let mut groups = request.groups;
-        let first = *groups
+        let mut raft_groups = request.groups;
+        let first = *raft_groups
             .first()
             .ok_or_else(|| Error::new(Code::InvalidRequest, "a worker must name a partition to take from"))?;
         let here = (self.shard.node(), self.shard.id());
         let place = self.records_elsewhere(first).unwrap_or(Ok(here))?;
         let mut named = BTreeSet::new();
-        groups.retain(|group| named.insert(*group));
-        let asked = groups.len();
-        groups.retain(|group| self.elsewhere(*group).unwrap_or(Ok(here)) == Ok(place));
+        raft_groups.retain(|raft_group| named.insert(*raft_group));
+        let asked = raft_groups.len();
+        raft_groups.retain(|raft_group| self.elsewhere(*raft_group).unwrap_or(Ok(here)) == Ok(place));
         let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(TAKE_WAIT_MS_MAX)));
-        if groups.len() < asked {
+        if raft_groups.len() < asked {
             wait = wait.min(TURN);
         }
         let holder = Holder { member: Member(request.worker), line: self.line };
         let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
-        let taken = self.router.take_at(place, groups, holder, bounds, wait, self.ended.notified()).await;
-        let TakenRecords { group, lent, records } = taken.unwrap_or_else(|| Err(gone()))?;
+        let taken =
+            self.router.take_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
+        let TakenRecords { raft_group, lent, records } = taken.unwrap_or_else(|| Err(gone()))?;
         if !lent.is_empty() {
-            self.lent_from.borrow_mut().insert(group);
+            self.lent_from.borrow_mut().insert(raft_group);
         }
         if self.is_closed() {
             self.release_workers();
@@ -56,8 +57,8 @@ impl<B: IoBackend> Connection<B> {
         if let Err(error) = frame::carried(&records) {
             // No worker of this protocol can have it: it must not come first again and again.
             let unseen = lent.iter().map(|lent| (lent.first, lent.end, Meant::Release(None))).collect();
-            let settle = SettleLent { group, member: holder.member, spoken: unseen };
-            let _ = self.ask_leader(group, settle).await;
+            let settle = SettleLent { raft_group, member: holder.member, spoken: unseen };
+            let _ = self.ask_leader(raft_group, settle).await;
             return Err(error);
         }
         let lent: Vec<_> = lent
@@ -66,7 +67,7 @@ impl<B: IoBackend> Connection<B> {
             .collect();
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
-        encode_take_reply_header(correlation, group, &lent, bytes, &mut out);
+        encode_take_reply_header(correlation, raft_group, &lent, bytes, &mut out);
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
@@ -74,7 +75,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn settle(&self, request: SettleRequest) -> Result<()> {
         let spoken = request.settlements.into_iter();
         let spoken = spoken.map(|said| (said.first, said.end, meant(said.verdict))).collect();
-        let settle = SettleLent { group: request.group, member: Member(request.worker), spoken };
+        let settle = SettleLent { raft_group: request.group, member: Member(request.worker), spoken };
         self.ask_leader(request.group, settle).await
     }
 
@@ -86,9 +87,9 @@ impl<B: IoBackend> Connection<B> {
         }
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            for group in lent_from {
+            for raft_group in lent_from {
                 // If it does not get through, their time is over soon.
-                let _ = this.ask_leader(group, LeaveQueue { group, line: this.line }).await;
+                let _ = this.ask_leader(raft_group, LeaveQueue { raft_group, line: this.line }).await;
             }
         }));
     }
@@ -100,26 +101,28 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<DescribeQueuesReply> {
         check_count(request.groups.len())?;
         let here = (self.shard.node(), self.shard.id());
-        let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
-        let mut found: BTreeMap<GroupId, Result<QueueStanding>> = BTreeMap::new();
+        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut found: BTreeMap<RaftGroupId, Result<QueueStanding>> = BTreeMap::new();
         let view = self.shard.view();
-        for group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
+        for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
             // On a single node the partition may be on another shard.
             match self
-                .elsewhere(group)
-                .unwrap_or_else(|| Ok(self.router.place_of(&view, group).unwrap_or(here)))
+                .elsewhere(raft_group)
+                .unwrap_or_else(|| Ok(self.router.place_of(&view, raft_group).unwrap_or(here)))
             {
-                Ok(place) => by_place.entry(place).or_default().push(group),
-                Err(error) => drop(found.insert(group, Err(error))),
+                Ok(place) => by_place.entry(place).or_default().push(raft_group),
+                Err(error) => drop(found.insert(raft_group, Err(error))),
             }
         }
-        for ((node, shard), groups) in by_place {
-            match self.router.ask_at(node, shard, CountQueues(groups.clone())).await {
-                Ok(standings) => found.extend(groups.into_iter().zip(standings)),
-                Err(error) => found.extend(groups.into_iter().map(|group| (group, Err(error.clone())))),
+        for ((node, shard), raft_groups) in by_place {
+            match self.router.ask_at(node, shard, CountQueues(raft_groups.clone())).await {
+                Ok(standings) => found.extend(raft_groups.into_iter().zip(standings)),
+                Err(error) => {
+                    found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))
+                }
             }
         }
-        let one = |group: &GroupId| description(*group, found.get(group));
+        let one = |raft_group: &RaftGroupId| description(*raft_group, found.get(raft_group));
         Ok(DescribeQueuesReply { queues: request.groups.iter().map(one).collect() })
     }
 }
@@ -128,8 +131,8 @@ fn gone() -> Error {
     Error::new(Code::Closed, "the client is gone")
 }
 
-fn check_count(groups: usize) -> Result<()> {
-    if groups <= QUEUES_MAX {
+fn check_count(raft_groups: usize) -> Result<()> {
+    if raft_groups <= QUEUES_MAX {
         return Ok(());
     }
     let message = format!("at most {QUEUES_MAX} partitions are asked at once: ask in parts");
@@ -146,7 +149,7 @@ fn meant(verdict: Verdict) -> Meant {
     }
 }
 
-fn description(group: GroupId, found: Option<&Result<QueueStanding>>) -> QueueDescription {
+fn description(raft_group: RaftGroupId, found: Option<&Result<QueueStanding>>) -> QueueDescription {
     let (standing, error) = match found {
         Some(Ok(standing)) => (*standing, None),
         Some(Err(error)) => (QueueStanding::default(), Some(error.code)),
@@ -154,7 +157,7 @@ fn description(group: GroupId, found: Option<&Result<QueueStanding>>) -> QueueDe
     };
     let QueueStanding { counts, first, end, since } = standing;
     QueueDescription {
-        group,
+        group: raft_group,
         error,
         ready: counts.ready,
         lent: counts.lent,

@@ -7,7 +7,7 @@ use flumen_cores::needs_validation;
 use flumen_engine::{Ack, AckSink, Acks};
 use flumen_io::local::{Either, select2};
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_wire::node::FrameKind;
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, PRODUCE_HEAD_BYTES, ProduceHead, frame};
 use std::rc::Rc;
@@ -109,13 +109,14 @@ impl<B: IoBackend> Connection<B> {
     ) {
         let head = ProduceHead::split(&body).map(|(head, _)| (head.group(), head.acks()));
         let mut validated = Ok(());
-        if let Ok((group, _)) = head {
+        if let Ok((raft_group, _)) = head {
             let batch = &body[PRODUCE_HEAD_BYTES..];
-            self.shard
-                .warn_of_future_timestamp(group, batch, || (self.client_id.clone(), self.stream.peer_addr()));
+            self.shard.warn_of_future_timestamp(raft_group, batch, || {
+                (self.client_id.clone(), self.stream.peer_addr())
+            });
             if needs_validation(batch) {
                 // Boxed to keep its state out of every idle connection's task.
-                validated = Box::pin(self.validate(group, batch)).await;
+                validated = Box::pin(self.validate(raft_group, batch)).await;
             }
         }
         // After the validation, which may yield: the room must still be there when the batch is proposed.
@@ -123,15 +124,17 @@ impl<B: IoBackend> Connection<B> {
         match (head, validated) {
             // Nobody hears of a failure; that is what acks 0 means.
             (Ok((_, flumen_wire::Acks::None)), Err(_)) => {}
-            (Ok((group, flumen_wire::Acks::None)), Ok(())) => {
+            (Ok((raft_group, flumen_wire::Acks::None)), Ok(())) => {
                 let batch = body.split_off(PRODUCE_HEAD_BYTES);
-                match self.elsewhere(group) {
-                    None => drop(self.shard.produce(group, batch, Acks::None, None)),
-                    Some(place) => drop(place.map(|at| self.pass_on(at, group, batch, (Acks::None, None)))),
+                match self.elsewhere(raft_group) {
+                    None => drop(self.shard.produce(raft_group, batch, Acks::None, None)),
+                    Some(place) => {
+                        drop(place.map(|at| self.pass_on(at, raft_group, batch, (Acks::None, None))))
+                    }
                 }
             }
-            (Ok((group, acks)), Ok(())) => {
-                self.produce(header, group, acks, body.split_off(PRODUCE_HEAD_BYTES), sink);
+            (Ok((raft_group, acks)), Ok(())) => {
+                self.produce(header, raft_group, acks, body.split_off(PRODUCE_HEAD_BYTES), sink);
             }
             (Err(error), _) | (_, Err(error)) => {
                 let slot = self.promise(FrameKind::Produce, header.correlation(), None);
@@ -141,20 +144,20 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Validates a batch. If that has to wait, the appends before it go to the journal meanwhile.
-    async fn validate(&self, group: GroupId, batch: &[u8]) -> Result<()> {
+    async fn validate(&self, raft_group: RaftGroupId, batch: &[u8]) -> Result<()> {
         let flush = async {
             self.shard.flush();
             std::future::pending().await
         };
         let (Either::Left(result) | Either::Right(result)) =
-            select2(self.router.validate_batch(&self.shard, group, batch), flush).await;
+            select2(self.router.validate_batch(&self.shard, raft_group, batch), flush).await;
         result
     }
 
     fn produce(
         self: &Rc<Self>,
         header: FrameHeader,
-        group: GroupId,
+        raft_group: RaftGroupId,
         acks: flumen_wire::Acks,
         batch: BytesMut,
         sink: &Rc<dyn AckSink>,
@@ -163,10 +166,10 @@ impl<B: IoBackend> Connection<B> {
             flumen_wire::Acks::None | flumen_wire::Acks::Leader => Acks::Leader,
             flumen_wire::Acks::Quorum => Acks::Quorum,
         };
-        let slot = self.promise(FrameKind::Produce, header.correlation(), Some(group));
-        let done = match self.records_elsewhere(group) {
-            None => self.shard.produce(group, batch, acks, Some(Ack { sink: sink.clone(), slot })),
-            Some(place) => place.map(|at| self.pass_on(at, group, batch, (acks, Some(slot)))),
+        let slot = self.promise(FrameKind::Produce, header.correlation(), Some(raft_group));
+        let done = match self.records_elsewhere(raft_group) {
+            None => self.shard.produce(raft_group, batch, acks, Some(Ack { sink: sink.clone(), slot })),
+            Some(place) => place.map(|at| self.pass_on(at, raft_group, batch, (acks, Some(slot)))),
         };
         if let Err(error) = done {
             self.refuse(slot, &error);

@@ -5,7 +5,7 @@ use crate::connection::Connection;
 use flumen_engine::metadata::{MetadataView, Topic};
 use flumen_io::IoBackend;
 use flumen_io::local::select2;
-use flumen_model::{Error, GroupId, Kind, ShardId, TopicId};
+use flumen_model::{Error, Kind, RaftGroupId, ShardId, TopicId};
 use flumen_wire::{
     Leader, NodeRoute, PartitionReplicas, ReplicasReply, RoutesReply, RoutesRequest, TopicRoutes,
     VERSION_FOLLOWING, encode_led,
@@ -60,7 +60,7 @@ impl<B: IoBackend> Connection<B> {
         let partitions =
             view.topic(topic).filter(|_| view.is_cluster()).into_iter().flat_map(|topic| &topic.partitions);
         let partitions = partitions.map(|partition| PartitionReplicas {
-            leader: self.leader(partition.group).node,
+            leader: self.leader(partition.raft_group).node,
             wanted: partition.places().to_vec(),
             before: partition.moving.iter().flat_map(|moving| moving.before.clone()).collect(),
         });
@@ -68,25 +68,25 @@ impl<B: IoBackend> Connection<B> {
     }
 
     fn topic_routes(&self, topic: &Topic) -> TopicRoutes {
-        let partitions = topic.partitions.iter().map(|partition| self.leader(partition.group)).collect();
+        let partitions = topic.partitions.iter().map(|partition| self.leader(partition.raft_group)).collect();
         TopicRoutes { name: topic.name.as_str().to_string(), id: topic.id, partitions }
     }
 
     /// Who leads a partition, as far as this node knows.
-    fn leader(&self, group: GroupId) -> Leader {
-        let known = self.router.leaders().of(group);
+    fn leader(&self, raft_group: RaftGroupId) -> Leader {
+        let known = self.router.leaders().of(raft_group);
         let place = match known.filter(|_| !self.router.is_alone()) {
             Some(known) => known.leader,
-            None => self.shard.view().first_place(group).flatten(),
+            None => self.shard.view().first_place(raft_group).flatten(),
         };
         let (node, shard) = place.map_or((None, ShardId(0)), |(node, shard)| (Some(node), shard));
-        Leader { group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
+        Leader { group: raft_group, node, shard, epoch: known.map_or(0, |known| known.epoch) }
     }
 
     /// Where a client that is refused finds the leader, if it looks for leaders and there is one.
-    pub(crate) fn hint(&self, error: &Error, group: Option<GroupId>) -> Option<Leader> {
-        let group = group.filter(|_| self.follows() && error.kind() == Kind::NotLeader)?;
-        Some(self.leader(group)).filter(|leader| leader.node.is_some())
+    pub(crate) fn hint(&self, error: &Error, raft_group: Option<RaftGroupId>) -> Option<Leader> {
+        let raft_group = raft_group.filter(|_| self.follows() && error.kind() == Kind::NotLeader)?;
+        Some(self.leader(raft_group)).filter(|leader| leader.node.is_some())
     }
 
     /// Tells of new leaders until the connection closes.
@@ -109,7 +109,7 @@ impl<B: IoBackend> Connection<B> {
         for Followed { topic, epochs } in self.followed.borrow_mut().iter_mut().flatten() {
             let Some(topic) = view.topic_by_id(*topic) else { continue };
             for (partition, told) in topic.partitions.iter().zip(epochs) {
-                let leader = self.leader(partition.group);
+                let leader = self.leader(partition.raft_group);
                 if leader.node.is_some() && leader.epoch > *told {
                     *told = leader.epoch;
                     news.push(leader);

@@ -4,7 +4,7 @@
 use flumen_engine::metadata::{Address, MetadataView, Node, Topic};
 use flumen_engine::{Feature, Shard};
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, NodeId};
+use flumen_model::{NodeId, RaftGroupId};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -83,8 +83,8 @@ fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
         .for_each(|replica| *held.entry(replica.node).or_default() += 1);
     json!({
         "id": view.birth().map(|birth| birth.cluster.to_string()),
-        "controller": shard.leader_of(GroupId::METADATA).map(|node| node.0),
-        "coordinator": shard.leader_of(GroupId::POSITIONS).map(|node| node.0),
+        "controller": shard.leader_of(RaftGroupId::METADATA).map(|node| node.0),
+        "coordinator": shard.leader_of(RaftGroupId::POSITIONS).map(|node| node.0),
         "nodes": view.nodes().iter().map(|node| of_node(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),
         "partitions": view.partition_count(),
         "stopped": standing.stopped,

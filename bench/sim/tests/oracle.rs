@@ -97,7 +97,7 @@ impl History {
 }
 
 fn listed(name: &str, group: u64) -> Listed {
-    Listed { name: name.to_string(), groups: vec![(group, 0)] }
+    Listed { name: name.to_string(), raft_groups: vec![(group, 0)] }
 }
 
 /// One batch of records from an offset on.

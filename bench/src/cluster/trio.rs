@@ -162,13 +162,13 @@ impl Trio {
         Box::new(RunAs::new(part, move |part, length| {
             let nodes = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives();
             let topic = load.topic.to_owned();
-            let group = growth::ask(&nodes, &MetadataRequest { topics: vec![topic.clone()] })?.topics[0]
+            let raft_group = growth::ask(&nodes, &MetadataRequest { topics: vec![topic.clone()] })?.topics[0]
                 .partitions[0]
                 .group;
             let placed = growth::ask(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
             let free = (1..).map(NodeId).find(|node| placed.iter().all(|(has, _)| has != node));
             let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
-            growth::order(&nodes, Order::Move(group, to.collect()))?;
+            growth::order(&nodes, Order::Move(raft_group, to.collect()))?;
             let left = || Ok(growth::order(&nodes, Order::Look)?.bytes_left);
             // The controller counts a few times a second: a figure is fresh when it has just changed.
             let fresh = || {
@@ -177,7 +177,7 @@ impl Trio {
                 Ok((left()?, Instant::now()))
             };
             let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
-            growth::order(&nodes, Order::Move(group, Vec::new()))?;
+            growth::order(&nodes, Order::Move(raft_group, Vec::new()))?;
             wait_until("the move is taken back", || {
                 Ok(growth::order(&nodes, Order::Look)?.moving.is_empty())
             })?;

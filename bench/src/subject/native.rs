@@ -8,7 +8,7 @@ use crate::drive::Target;
 use crate::measure::ServerCounters;
 use flumen_client::blocking::RawConnection;
 use flumen_model::error::{Code, Error, Kind, Result};
-use flumen_model::{GroupId, Offset, ShardId};
+use flumen_model::{Offset, RaftGroupId, ShardId};
 use flumen_wire::{
     CreateTopicRequest, DescribeRequest, MetadataRequest, PartitionMetadata, StatusRequest, TopicMetadata,
 };
@@ -28,7 +28,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 /// Where a partition lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    pub(super) group: GroupId,
+    pub(super) raft_group: RaftGroupId,
     pub(super) shard: ShardId,
     /// The offset behind its last record when it was asked.
     pub(super) end: Offset,
@@ -87,7 +87,7 @@ impl NativeNode {
         for shard in shards {
             let mine: Vec<usize> =
                 (0..partitions.len()).filter(|at| partitions[*at].shard == shard).collect();
-            let groups: Vec<GroupId> = mine.iter().map(|at| partitions[*at].group).collect();
+            let groups: Vec<RaftGroupId> = mine.iter().map(|at| partitions[*at].group).collect();
             let mut connection = self.dial(shard)?;
             while mine.iter().any(|at| ends[*at].is_none()) {
                 let reply = connection.call(&DescribeRequest { groups: groups.clone() })?;
@@ -100,7 +100,7 @@ impl NativeNode {
             }
         }
         let place = |(partition, end): (&PartitionMetadata, Option<Offset>)| Place {
-            group: partition.group,
+            raft_group: partition.group,
             shard: partition.shard,
             end: end.expect("settled just above"),
         };

@@ -35,22 +35,26 @@ struct Partition {
 
 #[derive(Default)]
 struct Memory {
-    topics: BTreeMap<String, Vec<GroupId>>,
-    partitions: BTreeMap<GroupId, Partition>,
+    topics: BTreeMap<String, Vec<RaftGroupId>>,
+    partitions: BTreeMap<RaftGroupId, Partition>,
 }
 
 impl Memory {
     fn create(&mut self, request: &CreateTopicRequest) -> CreateTopicReply {
         let first = FIRST_GROUP + self.partitions.len() as u64;
-        let groups: Vec<GroupId> = (first..first + u64::from(request.partitions)).map(GroupId).collect();
-        self.partitions.extend(groups.iter().map(|group| (*group, Partition::default())));
+        let groups: Vec<RaftGroupId> =
+            (first..first + u64::from(request.partitions)).map(RaftGroupId).collect();
+        self.partitions.extend(groups.iter().map(|raft_group| (*raft_group, Partition::default())));
         self.topics.insert(request.name.clone(), groups);
         CreateTopicReply { id: TopicId::from_random(1), metadata_version: 1 }
     }
 
     fn metadata(&self, request: &MetadataRequest) -> MetadataReply {
-        let partition =
-            |group: &GroupId| PartitionMetadata { group: *group, shard: ShardId(0), leader_epoch: 1 };
+        let partition = |raft_group: &RaftGroupId| PartitionMetadata {
+            group: *raft_group,
+            shard: ShardId(0),
+            leader_epoch: 1,
+        };
         let known = request.topics.iter().filter_map(|name| Some((name, self.topics.get(name)?)));
         let topics = known.map(|(name, groups)| TopicMetadata {
             name: name.clone(),
@@ -63,12 +67,12 @@ impl Memory {
     }
 
     fn describe(&self, request: &DescribeRequest) -> DescribeReply {
-        let describe = |group: &GroupId| GroupDescription {
-            group: *group,
+        let describe = |raft_group: &RaftGroupId| GroupDescription {
+            group: *raft_group,
             error: None,
             log_start: Offset(0),
-            high_watermark: Offset(self.partitions[group].end),
-            log_end: Offset(self.partitions[group].end),
+            high_watermark: Offset(self.partitions[raft_group].end),
+            log_end: Offset(self.partitions[raft_group].end),
             bytes: 0,
             leader_epoch: 1,
             state: GroupState::Healthy,
@@ -104,11 +108,11 @@ impl Memory {
     }
 }
 
-fn push(subscriber: &Subscriber, group: GroupId, end: u64, batch: &[u8]) {
+fn push(subscriber: &Subscriber, raft_group: RaftGroupId, end: u64, batch: &[u8]) {
     let mut out = BytesMut::new();
     encode_push_header(
         subscriber.handle,
-        PushHead::new(group, Offset(end), Offset(0)),
+        PushHead::new(raft_group, Offset(end), Offset(0)),
         batch.len(),
         &mut out,
     );

@@ -43,8 +43,13 @@ impl NativeReader {
         let mut connections = shards.iter().map(|shard| dial(*shard)).collect::<Result<Vec<_>>>()?;
         for (handle, place) in places.iter().enumerate() {
             let at = shards.binary_search(&place.shard).expect("made of all places");
-            let (group, handle, offset) = (place.group, handle as u32, Offset(0));
-            connections[at].call(&SubscribeRequest { group, handle, offset, credit_bytes: CREDIT_BYTES })?;
+            let (raft_group, handle, offset) = (place.raft_group, handle as u32, Offset(0));
+            connections[at].call(&SubscribeRequest {
+                group: raft_group,
+                handle,
+                offset,
+                credit_bytes: CREDIT_BYTES,
+            })?;
         }
         connections.iter_mut().try_for_each(|connection| connection.set_nonblocking(true))?;
         let lane = |place: &Place| Lane { end: place.end, reached: place.end == Offset(0) };

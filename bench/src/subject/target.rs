@@ -13,7 +13,7 @@ use flumen_client::core::connection::Event;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::error::{Code, Error, Result};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
-use flumen_model::{GroupId, ShardId, UnixMillis};
+use flumen_model::{RaftGroupId, ShardId, UnixMillis};
 use flumen_wire::{Acks, CreditRequest, SubscribeRequest};
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -39,7 +39,7 @@ struct Pushes {
 
 /// A partition and what is to be delivered from it.
 struct Lane {
-    group: GroupId,
+    raft_group: RaftGroupId,
     appends: usize,
     /// Requests that were sent and not yet pushed back, oldest first.
     undelivered: VecDeque<u64>,
@@ -72,7 +72,7 @@ impl NativeTarget {
         let at = |shard| shards.binary_search(&shard).expect("made of all places");
         let open = |shard: &ShardId| Ok(Appends { connection: dial(*shard)?, open: VecDeque::new() });
         let lane = |place: &Place| Lane {
-            group: place.group,
+            raft_group: place.raft_group,
             appends: at(place.shard),
             undelivered: VecDeque::new(),
             owed_bytes: 0,
@@ -153,7 +153,7 @@ impl Target for NativeTarget {
         if appends.open.len() >= self.load.in_flight as usize {
             return Ok(Sending::Full);
         }
-        appends.connection.queue_batch(lane.group, Acks::Quorum, self.batch.clone());
+        appends.connection.queue_batch(lane.raft_group, Acks::Quorum, self.batch.clone());
         appends.open.push_back(id);
         if self.load.until == Until::Delivered {
             lane.undelivered.push_back(id);
@@ -201,8 +201,12 @@ impl Appends {
 impl Pushes {
     /// Asks for what comes behind the partition's end.
     fn subscribe(&mut self, handle: u32, place: &Place) -> Result<()> {
-        let request =
-            SubscribeRequest { group: place.group, handle, offset: place.end, credit_bytes: CREDIT_BYTES };
+        let request = SubscribeRequest {
+            group: place.raft_group,
+            handle,
+            offset: place.end,
+            credit_bytes: CREDIT_BYTES,
+        };
         self.connection.call(&request).map(|_| ())
     }
 

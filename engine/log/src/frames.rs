@@ -3,36 +3,44 @@
 use crate::journal::{Frame, FrameKind};
 use bytes::Bytes;
 use flumen_model::batch::BatchView;
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
 
 /// The frames of one Ready, but for its point.
-pub(crate) fn of_write(group: GroupId, write: &Write) -> Vec<Frame> {
+pub(crate) fn of_write(raft_group: RaftGroupId, write: &Write) -> Vec<Frame> {
     let mut frames = Vec::with_capacity(write.entries.len() + 1);
-    frames.extend(write.entries.iter().map(|entry| of_entry(group, entry)));
+    frames.extend(write.entries.iter().map(|entry| of_entry(raft_group, entry)));
     if let Some(hard_state) = &write.hard_state {
-        frames.push(of_hard_state(group, hard_state));
+        frames.push(of_hard_state(raft_group, hard_state));
     }
     frames
 }
 
-fn bare(kind: FrameKind, group: GroupId, index: u64, term: Term) -> Frame {
-    Frame { kind, group, index, term: term.0, base_offset: 0, last_offset_delta: 0, payload: Bytes::new() }
+fn bare(kind: FrameKind, raft_group: RaftGroupId, index: u64, term: Term) -> Frame {
+    Frame {
+        kind,
+        raft_group,
+        index,
+        term: term.0,
+        base_offset: 0,
+        last_offset_delta: 0,
+        payload: Bytes::new(),
+    }
 }
 
 /// The frame that voids what the journal has of a group, but for the parts of one checkpoint.
-pub(crate) fn of_reset(group: GroupId, checkpoint: u64) -> Frame {
-    Frame { base_offset: checkpoint, ..bare(FrameKind::Reset, group, 0, Term(0)) }
+pub(crate) fn of_reset(raft_group: RaftGroupId, checkpoint: u64) -> Frame {
+    Frame { base_offset: checkpoint, ..bare(FrameKind::Reset, raft_group, 0, Term(0)) }
 }
 
-fn of_entry(group: GroupId, entry: &Entry) -> Frame {
+fn of_entry(raft_group: RaftGroupId, entry: &Entry) -> Frame {
     let kind = match entry.kind {
         EntryKind::Batch => FrameKind::Batch,
         EntryKind::Command => FrameKind::Command,
         EntryKind::Conf => FrameKind::Conf,
         EntryKind::Noop => FrameKind::Noop,
     };
-    let mut frame = bare(kind, group, entry.index.0, entry.term);
+    let mut frame = bare(kind, raft_group, entry.index.0, entry.term);
     if entry.kind == EntryKind::Batch {
         let batch = BatchView::parse(&entry.data).expect("only validated batches are proposed");
         frame.base_offset = batch.base_offset().0;
@@ -42,8 +50,8 @@ fn of_entry(group: GroupId, entry: &Entry) -> Frame {
     frame
 }
 
-fn of_hard_state(group: GroupId, hard_state: &HardState) -> Frame {
-    let mut frame = bare(FrameKind::HardState, group, hard_state.commit.0, hard_state.term);
+fn of_hard_state(raft_group: RaftGroupId, hard_state: &HardState) -> Frame {
+    let mut frame = bare(FrameKind::HardState, raft_group, hard_state.commit.0, hard_state.term);
     frame.base_offset = hard_state.vote.0;
     frame
 }
@@ -68,7 +76,10 @@ pub(crate) fn to_hard_state(frame: &Frame) -> HardState {
 /// The point of its frame.
 pub(crate) fn to_point(frame: &Frame) -> Result<Point> {
     let conf = Conf::decode(&frame.payload).map_err(|why| {
-        Error::new(Code::Corrupt, format!("the configuration at the start of group {}: {why}", frame.group))
+        Error::new(
+            Code::Corrupt,
+            format!("the configuration at the start of group {}: {why}", frame.raft_group),
+        )
     })?;
     Ok(Point { index: Index(frame.index), term: Term(frame.term), conf })
 }

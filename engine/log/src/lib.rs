@@ -5,9 +5,9 @@
 
 pub mod codec;
 mod frames;
-pub mod group_log;
-pub mod group_state;
 pub mod journal;
+pub mod raft_group_log;
+pub mod raft_group_state;
 pub mod recovery;
 mod reference;
 pub mod segment;
@@ -17,7 +17,7 @@ mod stubborn;
 pub mod superblock;
 pub mod ways;
 
-pub use group_log::GroupLog;
-pub use group_state::{Damaged, GroupState};
-pub use recovery::{Recovered, RecoveredGroup};
+pub use raft_group_log::RaftGroupLog;
+pub use raft_group_state::{Damaged, RaftGroupState};
+pub use recovery::{Recovered, RecoveredRaftGroup};
 pub use shard_log::{Filling, Image, LogEvents, LogStats, Pieces, RollLimits, ShardLog, ShardLogSpec};

@@ -10,16 +10,16 @@ mod replaying;
 mod traces;
 mod trail;
 
-use crate::group_log::GroupLog;
-use crate::group_state::GroupState;
 use crate::journal::{self, Journal, JournalSpec, ScanReport};
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::RaftGroupState;
 use crate::segment::{OpenFiles, ReadBudget, SegmentDamage};
 use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
 use checkpoints::Survey;
 use flumen_io::IoBackend;
 use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
-use flumen_model::{GroupId, Offset, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, Restored};
 use replayer::Replayer;
 use replaying::Replaying;
@@ -32,17 +32,17 @@ pub use traces::{Lost, Traces};
 /// The engine's ear during recovery: the state machines are rebuilt while the frames go by.
 pub trait Replay {
     /// A group's checkpoint: everything before its applied point is in here.
-    fn restore(&mut self, group: GroupId, state: &GroupState) -> Result<()>;
+    fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()>;
     /// A committed entry behind the checkpoint, in order. Returns the log start that it moves to, if it does.
-    fn apply(&mut self, group: GroupId, entry: &Entry) -> Result<Option<Offset>>;
+    fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>>;
     /// The log start that an entry asks for, if it does, committed or not. Changes nothing.
-    fn log_start(&self, group: GroupId, entry: &Entry) -> Option<Offset>;
+    fn log_start(&self, raft_group: RaftGroupId, entry: &Entry) -> Option<Offset>;
 }
 
 /// One group as it was found.
-pub struct RecoveredGroup<B: IoBackend> {
+pub struct RecoveredRaftGroup<B: IoBackend> {
     /// Its log, spread as far as memory asked for.
-    pub log: Rc<GroupLog<B>>,
+    pub log: Rc<RaftGroupLog<B>>,
     /// What the Raft driver starts from; `None` while the group is damaged, for it may not lead nor vote.
     pub restored: Option<Restored>,
 }
@@ -52,9 +52,9 @@ pub struct Recovered<B: IoBackend> {
     /// The log, ready to run.
     pub log: Rc<ShardLog<B>>,
     /// All groups, ascending.
-    pub groups: Vec<RecoveredGroup<B>>,
+    pub raft_groups: Vec<RecoveredRaftGroup<B>>,
     /// As [`Inspected::unread`].
-    pub unread: BTreeMap<GroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -64,9 +64,9 @@ pub struct Recovered<B: IoBackend> {
 /// What [`inspect`] found.
 pub struct Inspected<B: IoBackend> {
     /// All groups, ascending.
-    pub groups: Vec<Rc<GroupLog<B>>>,
+    pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
-    pub unread: BTreeMap<GroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -80,7 +80,7 @@ impl ShardLogSpec {
             dir: self.dir.join("journal"),
             file_bytes: self.journal_file_bytes,
             files: self.journal_files,
-            write_group_bytes_max: WRITE_GROUP_BYTES_MAX,
+            write_bytes_max: WRITE_GROUP_BYTES_MAX,
             append_bytes_max: append_bytes_max(self.journal_file_bytes),
             directory_id: self.directory_id,
             shard: self.shard,
@@ -107,16 +107,17 @@ pub async fn recover<B: IoBackend>(
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
-    let PutBack { groups: mut replaying, by_file, unread, traces, report } =
+    let PutBack { raft_groups: mut replaying, by_file, unread, traces, report } =
         put_back(backend, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
-    for (&id, group) in replaying.iter_mut().filter(|(_, group)| group.log.damaged().is_some()) {
-        group.apply_durable(id, replay)?;
-        group.give_up_open();
+    for (&id, raft_group) in replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.damaged().is_some())
+    {
+        raft_group.apply_durable(id, replay)?;
+        raft_group.give_up_open();
     }
     let journal = Rc::new(Journal::open(backend, spec.journal_spec(), &report).await?);
-    let logs = replaying.iter().map(|(&id, group)| (id, group.log.clone())).collect();
+    let logs = replaying.iter().map(|(&id, raft_group)| (id, raft_group.log.clone())).collect();
     let node_dir = spec.dir.parent().expect("a shard lies in a node's directory");
     let superblock = Superblock::read(backend, node_dir).await?;
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
@@ -125,12 +126,12 @@ pub async fn recover<B: IoBackend>(
     if has(Feature::WriteOnce) {
         log.write_once();
     }
-    let mut groups = Vec::with_capacity(replaying.len());
-    for (_, group) in replaying {
-        log.adopt(&group.log);
-        groups.push(group.finish());
+    let mut raft_groups = Vec::with_capacity(replaying.len());
+    for (_, raft_group) in replaying {
+        log.adopt(&raft_group.log);
+        raft_groups.push(raft_group.finish());
     }
-    Ok(Recovered { log, groups, unread, traces, report })
+    Ok(Recovered { log, raft_groups, unread, traces, report })
 }
 
 /// What [`recover`] would find, without writing anything: for `check`. Holds in memory what the journal has and
@@ -145,19 +146,19 @@ pub async fn inspect<B: IoBackend>(
 ) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
-    let PutBack { groups: mut replaying, unread, traces, report, .. } =
+    let PutBack { raft_groups: mut replaying, unread, traces, report, .. } =
         put_back(backend, &spec, &open_files, replay).await?;
-    for (&id, group) in &mut replaying {
-        group.apply_durable(id, replay)?;
+    for (&id, raft_group) in &mut replaying {
+        raft_group.apply_durable(id, replay)?;
     }
-    let groups = replaying.into_values().map(|group| group.log).collect();
-    Ok(Inspected { groups, unread, traces, report })
+    let raft_groups = replaying.into_values().map(|raft_group| raft_group.log).collect();
+    Ok(Inspected { raft_groups, unread, traces, report })
 }
 
 struct PutBack<B: IoBackend> {
-    groups: BTreeMap<GroupId, Replaying<B>>,
-    by_file: BTreeMap<u64, Vec<GroupId>>,
-    unread: BTreeMap<GroupId, SegmentDamage>,
+    raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
+    by_file: BTreeMap<u64, Vec<RaftGroupId>>,
+    unread: BTreeMap<RaftGroupId, SegmentDamage>,
     traces: Traces,
     report: ScanReport,
 }
@@ -176,11 +177,11 @@ async fn put_back<B: IoBackend>(
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
     replayer.judge(&report.damage);
     let unread = replayer.judge_unread();
-    for (&id, group) in &replayer.groups {
-        group.cross_examine(id);
+    for (&id, raft_group) in &replayer.raft_groups {
+        raft_group.cross_examine(id);
     }
     Ok(PutBack {
-        groups: replayer.groups,
+        raft_groups: replayer.raft_groups,
         by_file: replayer.by_file,
         unread,
         traces: replayer.traces,

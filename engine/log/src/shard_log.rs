@@ -15,16 +15,16 @@ mod removal;
 mod space;
 mod spreader;
 
-use crate::group_log::GroupLog;
-use crate::group_state::{Damaged, GroupState};
 use crate::journal::{Journal, Ticket};
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::{Damaged, RaftGroupState};
 use crate::recovery::Lost;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::limits::{CHUNK_BYTES, Limits};
-use flumen_model::{GroupId, Offset, PartitionNumber, ShardId, TopicId};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, ShardId, TopicId};
 use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,30 +74,30 @@ impl ShardLogSpec {
     }
 
     /// The seed of a group's segment checksums: the directory's id and the group, never cluster or node.
-    pub(crate) fn segment_seed(&self, group: GroupId) -> u32 {
-        crc32c::crc32c_append(crc32c::crc32c(self.directory_id.as_bytes()), &group.0.to_le_bytes())
+    pub(crate) fn segment_seed(&self, raft_group: RaftGroupId) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(self.directory_id.as_bytes()), &raft_group.0.to_le_bytes())
     }
 }
 
 /// What the log tells the engine. Called on the shard's core, never re-entrantly.
 pub trait LogEvents {
     /// These Readys are durable, in the order they were written.
-    fn durable(&self, readys: &[(GroupId, u64)]);
+    fn durable(&self, readys: &[(RaftGroupId, u64)]);
     /// The state machine's own snapshot of a group as of its applied entry; `None` when the group is gone.
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes>;
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes>;
     /// The same of a machine that is too large for one piece of memory or work; only groups without segments have such.
-    fn large_machine(&self, _: GroupId) -> Option<Pieces> {
+    fn large_machine(&self, _: RaftGroupId) -> Option<Pieces> {
         None
     }
     /// All entries of a group behind its applied one that were given to [`ShardLog::write`], in order; `None` when that cannot
     /// be said now.
-    fn open_entries(&self, _: GroupId) -> Option<Vec<Entry>> {
+    fn open_entries(&self, _: RaftGroupId) -> Option<Vec<Entry>> {
         None
     }
     /// A checkpoint is durable: Raft's own log may forget what it covers.
-    fn checkpointed(&self, group: GroupId, point: Point);
+    fn checkpointed(&self, raft_group: RaftGroupId, point: Point);
     /// How large a group's segments may grow and how old, in bytes and milliseconds.
-    fn roll_limits(&self, group: GroupId) -> RollLimits;
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits;
 }
 
 /// When a group's active segment is sealed.
@@ -134,12 +134,12 @@ pub struct ShardLog<B: IoBackend> {
     pub(crate) backend: B,
     pub(crate) spec: ShardLogSpec,
     journal: Rc<Journal<B>>,
-    groups: RefCell<BTreeMap<GroupId, Rc<GroupLog<B>>>>,
+    raft_groups: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
     in_flight: RefCell<VecDeque<(Ticket, InFlight)>>,
     /// Groups by the journal file that their frames are in.
-    by_file: RefCell<BTreeMap<u64, Vec<GroupId>>>,
-    spread_queue: RefCell<VecDeque<Rc<GroupLog<B>>>>,
-    cache_order: RefCell<VecDeque<(Rc<GroupLog<B>>, usize)>>,
+    by_file: RefCell<BTreeMap<u64, Vec<RaftGroupId>>>,
+    spread_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
+    cache_order: RefCell<VecDeque<(Rc<RaftGroupLog<B>>, usize)>>,
     cached_bytes: Cell<usize>,
     /// Wakes the spreader, the checkpointer and whoever waits for room.
     spread_wake: Notify,
@@ -153,7 +153,7 @@ pub struct ShardLog<B: IoBackend> {
     /// A journal file is not free for entries that are neither applied nor replaced yet.
     awaits_commits: Cell<bool>,
     /// Groups that get a checkpoint at once, however much room the journal has.
-    due: RefCell<BTreeSet<GroupId>>,
+    due: RefCell<BTreeSet<RaftGroupId>>,
     /// The directory is known to be a cluster member's.
     pub(crate) is_member: Cell<bool>,
     /// The newest removal of a group, until it is durable.
@@ -167,20 +167,21 @@ impl<B: IoBackend> ShardLog<B> {
         backend: B,
         spec: ShardLogSpec,
         journal: Rc<Journal<B>>,
-        groups: BTreeMap<GroupId, Rc<GroupLog<B>>>,
-        by_file: BTreeMap<u64, Vec<GroupId>>,
+        raft_groups: BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>,
+        by_file: BTreeMap<u64, Vec<RaftGroupId>>,
         budget: Rc<ReadBudget>,
         open_files: Rc<OpenFiles<B>>,
     ) -> Rc<ShardLog<B>> {
         let sequence = backend.entropy();
-        let is_referred = |log: &&Rc<GroupLog<B>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
-        let referred = groups.values().filter(is_referred).map(|log| log.group()).collect();
+        let is_referred =
+            |log: &&Rc<RaftGroupLog<B>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
+        let referred = raft_groups.values().filter(is_referred).map(|log| log.raft_group()).collect();
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),
             backend,
             spec,
             journal,
-            groups: RefCell::new(groups),
+            raft_groups: RefCell::new(raft_groups),
             in_flight: RefCell::default(),
             by_file: RefCell::new(by_file),
             spread_queue: RefCell::default(),
@@ -204,13 +205,13 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// The group's log.
-    pub fn group(&self, group: GroupId) -> Option<Rc<GroupLog<B>>> {
-        self.groups.borrow().get(&group).cloned()
+    pub fn raft_group(&self, raft_group: RaftGroupId) -> Option<Rc<RaftGroupLog<B>>> {
+        self.raft_groups.borrow().get(&raft_group).cloned()
     }
 
     /// All groups, ascending.
-    pub fn groups(&self) -> Vec<Rc<GroupLog<B>>> {
-        self.groups.borrow().values().cloned().collect()
+    pub fn raft_groups(&self) -> Vec<Rc<RaftGroupLog<B>>> {
+        self.raft_groups.borrow().values().cloned().collect()
     }
 
     /// Catch-up reads share this budget.
@@ -249,77 +250,81 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Starts a group at its birth point. Durable before any Ready that is written after this.
-    pub fn create_group(
+    pub fn create_raft_group(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,
         start: Point,
-    ) -> Rc<GroupLog<B>> {
-        let log =
-            self.begin_group(group, topic, partition, GroupState::birth(topic, partition, replica, start));
+    ) -> Rc<RaftGroupLog<B>> {
+        let log = self.register_raft_group(
+            raft_group,
+            topic,
+            partition,
+            RaftGroupState::birth(topic, partition, replica, start),
+        );
         self.append_birth(&log);
         log
     }
 
     /// A birth is a checkpoint of an empty group: it names the topic, so that `check` needs no metadata. To a cluster's
     /// member the group may come back as another replica.
-    fn append_birth(&self, log: &GroupLog<B>) {
+    fn append_birth(&self, log: &RaftGroupLog<B>) {
         if self.is_member.get() {
-            self.append_anew(log.group(), &log.state(), Vec::new(), None);
+            self.append_anew(log.raft_group(), &log.state(), Vec::new(), None);
         } else {
-            self.append_state(log.group(), &log.state());
+            self.append_state(log.raft_group(), &log.state());
         }
     }
 
     /// Takes the place of a group whose state is lost: damaged from the first record on, until its loss is accepted.
     /// Its log then goes on behind what was seen of it.
-    pub fn create_lost_group(
+    pub fn create_lost_raft_group(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,
         mut start: Point,
         lost: Lost,
-    ) -> Rc<GroupLog<B>> {
+    ) -> Rc<RaftGroupLog<B>> {
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);
-        let mut state = GroupState::birth(topic, partition, replica, start);
+        let mut state = RaftGroupState::birth(topic, partition, replica, start);
         state.damaged = Some(Damaged { from: Offset(0), to: lost.end });
-        let log = self.begin_group(group, topic, partition, state);
-        if !group.is_state() && log.state().start.conf.is_sole_voter(replica) {
+        let log = self.register_raft_group(raft_group, topic, partition, state);
+        if !raft_group.is_state() && log.state().start.conf.is_sole_voter(replica) {
             log.note_lost_tail();
         }
         self.append_birth(&log);
         log
     }
 
-    fn begin_group(
+    fn register_raft_group(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         topic: TopicId,
         partition: PartitionNumber,
-        state: GroupState,
-    ) -> Rc<GroupLog<B>> {
-        let segments =
-            (!group.is_state()).then(|| Segments::empty(self.segments_spec(group, topic, partition)));
-        let log = Rc::new(GroupLog::new(group, state, segments));
-        let previous = self.groups.borrow_mut().insert(group, log.clone());
+        state: RaftGroupState,
+    ) -> Rc<RaftGroupLog<B>> {
+        let segments = (!raft_group.is_state())
+            .then(|| Segments::empty(self.segments_spec(raft_group, topic, partition)));
+        let log = Rc::new(RaftGroupLog::new(raft_group, state, segments));
+        let previous = self.raft_groups.borrow_mut().insert(raft_group, log.clone());
         assert!(previous.is_none(), "group ids are never reused");
         log
     }
 
     pub(crate) fn segments_spec(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         topic: TopicId,
         partition: PartitionNumber,
     ) -> SegmentsSpec<B> {
         SegmentsSpec {
             dir: self.spec.partition_dir(topic, partition),
-            seed: self.spec.segment_seed(group),
+            seed: self.spec.segment_seed(raft_group),
             open_files: self.open_files.clone(),
         }
     }
@@ -330,11 +335,11 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Takes a committed entry into the group's log and the cache.
-    pub fn apply(&self, log: &Rc<GroupLog<B>>, entry: &Entry) {
+    pub fn apply(&self, log: &Rc<RaftGroupLog<B>>, entry: &Entry) {
         let bytes = log.apply(entry);
         if entry.kind == EntryKind::Conf {
             // A start leaves all that follows it to Raft, and no tool can read that before.
-            self.checkpoint_soon(log.group());
+            self.checkpoint_soon(log.raft_group());
         }
         if self.awaits_commits.get() {
             self.checkpoint_wake.notify_all();
@@ -345,7 +350,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Counts what recovery left in a group's memory.
-    pub(crate) fn adopt(&self, log: &Rc<GroupLog<B>>) {
+    pub(crate) fn adopt(&self, log: &Rc<RaftGroupLog<B>>) {
         log.spread_queued.set(false);
         let bytes = log.segments().map_or(0, Segments::cached_bytes);
         if bytes > 0 {
@@ -353,7 +358,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    fn cache(&self, log: &Rc<GroupLog<B>>, bytes: usize) {
+    fn cache(&self, log: &Rc<RaftGroupLog<B>>, bytes: usize) {
         let total = self.cached_bytes.get() + bytes;
         self.cached_bytes.set(total);
         let mut order = self.cache_order.borrow_mut();
@@ -371,7 +376,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    pub(crate) fn queue_spread(&self, log: &Rc<GroupLog<B>>) {
+    pub(crate) fn queue_spread(&self, log: &Rc<RaftGroupLog<B>>) {
         if !log.spread_queued.replace(true) {
             self.spread_queue.borrow_mut().push_back(log.clone());
             self.spread_wake.notify_one();

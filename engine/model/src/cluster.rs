@@ -1,7 +1,7 @@
 //! What a person may order of a cluster and hears back, and what its nodes tell each other to get it done. Plain values, that
 //! travel as they are.
 
-use crate::{GroupId, NodeId, Offset, PartitionNumber, ShardId};
+use crate::{NodeId, Offset, PartitionNumber, RaftGroupId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// A node, and one of its shards where that matters.
@@ -23,7 +23,7 @@ pub enum Order {
     /// Empty a node and forget it; and whether that may leave fewer than three.
     Remove(NodeId, bool),
     /// Have a partition's replicas there, its leader first; none takes its move back.
-    Move(GroupId, Vec<Target>),
+    Move(RaftGroupId, Vec<Target>),
     /// Give a topic so many replicas; −1 follows the cluster.
     Replicate(String, i16),
     /// Turn on all that this release can do, for good.
@@ -34,7 +34,7 @@ pub enum Order {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Partitions that are on their way.
-    pub moving: Vec<GroupId>,
+    pub moving: Vec<RaftGroupId>,
     /// Those that wait for their turn.
     pub waiting: u32,
     /// What is still to be copied for both.
@@ -53,7 +53,7 @@ pub struct Progress {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The group.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// Its topic; empty for a state group.
     pub topic: String,
     /// Its number there.
@@ -81,7 +81,7 @@ pub enum Survey {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holding {
     /// Its group.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// Its id.
     pub replica: u64,
     /// What it stores.

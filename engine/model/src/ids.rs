@@ -28,7 +28,7 @@ macro_rules! id {
 id! {
     /// A Raft group: one partition, or one of the internal state groups. Given once by group 0's counter,
     /// never used again. Journal, wire and metrics name groups by it.
-    GroupId(u64)
+    RaftGroupId(u64)
 }
 id! {
     /// A partition's number within its topic, from 0.
@@ -60,13 +60,18 @@ id! {
     UnixMillis(i64)
 }
 
-impl GroupId {
+// The names under which 0.1.0 exported it.
+pub use {
+    ArchivedRaftGroupId as ArchivedGroupId, RaftGroupId as GroupId, RaftGroupIdResolver as GroupIdResolver,
+};
+
+impl RaftGroupId {
     /// The metadata group: topics, settings, placement. Always on shard 0.
-    pub const METADATA: GroupId = GroupId(0);
+    pub const METADATA: RaftGroupId = RaftGroupId(0);
     /// The positions group: subscriptions' durable positions. Always on shard 0.
-    pub const POSITIONS: GroupId = GroupId(1);
+    pub const POSITIONS: RaftGroupId = RaftGroupId(1);
     /// The first id that group 0's counter gives to a partition; all below are internal state groups.
-    pub const FIRST_DATA: GroupId = GroupId(16);
+    pub const FIRST_DATA: RaftGroupId = RaftGroupId(16);
 
     /// A state group keeps its whole state in snapshots and has no segments.
     pub fn is_state(self) -> bool {

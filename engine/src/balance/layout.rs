@@ -72,7 +72,7 @@ impl<'a> Layout<'a> {
                 weight: facts
                     .led
                     .as_ref()
-                    .map_or(Some(Weight::default()), |led| led.get(&partition.group).copied()),
+                    .map_or(Some(Weight::default()), |led| led.get(&partition.raft_group).copied()),
                 places: partition.places(),
             })
         });
@@ -124,7 +124,7 @@ impl<'a> Layout<'a> {
 
     pub(super) async fn steps(&self, pause: &impl AsyncFn()) -> Vec<Step> {
         let step = |part: &Part<'_>| Step {
-            group: part.partition.group,
+            raft_group: part.partition.raft_group,
             from: part.partition.places(),
             to: part.places.clone(),
             bytes: part.copies(&part.places) as u64 * part.weight.unwrap_or_default().bytes,

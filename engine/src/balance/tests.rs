@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 /// The metadata, and the index of their last command.
-struct Group {
+struct Cluster {
     machine: Metadata,
     index: u64,
 }
@@ -26,7 +26,7 @@ fn set(node: u32, state: NodeState) -> Command {
 }
 
 /// Few partitions are a hundred times as busy as most; each look finds them up to a twentieth off.
-fn load(group: GroupId, look: u64) -> u64 {
+fn load(group: RaftGroupId, look: u64) -> u64 {
     let drawn = |salt: u64| {
         (group.0 * 31 + salt)
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -37,9 +37,9 @@ fn load(group: GroupId, look: u64) -> u64 {
     10_000_000 / (1 + drawn(0) % 100) * (95 + drawn(1 + look) % 11) / 100
 }
 
-impl Group {
-    fn with_moves(nodes: u32, shards: u16) -> Group {
-        let mut group = Group { machine: Metadata::new(), index: 0 };
+impl Cluster {
+    fn with_moves(nodes: u32, shards: u16) -> Cluster {
+        let mut group = Cluster { machine: Metadata::new(), index: 0 };
         let members = (1..=nodes).map(|node| member(node, shards)).collect();
         group.run(Command::Init(Init::cluster(Uuid::max(), members, UnixMillis(5))));
         group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
@@ -94,7 +94,7 @@ impl Group {
     fn facts(&self, balances: bool, look: Option<u64>) -> Facts {
         let weight =
             |group| (group, Weight { bytes: 1, bytes_per_second: look.map_or(0, |look| load(group, look)) });
-        let led = self.machine.view().partitions().map(|one| weight(one.group)).collect();
+        let led = self.machine.view().partitions().map(|one| weight(one.raft_group)).collect();
         Facts { led: Some(led), grows: true, balances, per_shard_max: 10_000, ..Facts::default() }
     }
 
@@ -105,7 +105,7 @@ impl Group {
             Reshape::Assign(
                 steps
                     .iter()
-                    .map(|step| (step.group, Assignment { places: step.to.clone(), is_single: None }))
+                    .map(|step| (step.raft_group, Assignment { places: step.to.clone(), is_single: None }))
                     .collect(),
             )
             .into(),
@@ -117,7 +117,7 @@ impl Group {
     fn carry_out(&mut self, facts: &Facts) -> u64 {
         let steps = self.begin(facts);
         let view = self.machine.view();
-        let moves = view.partitions().filter_map(|one| Some((one.group, one.moving.as_ref()?.ticket)));
+        let moves = view.partitions().filter_map(|one| Some((one.raft_group, one.moving.as_ref()?.ticket)));
         self.run(Reshape::FinishMoves(moves.collect()).into());
         steps.iter().map(|step| step.bytes).sum()
     }
@@ -128,7 +128,7 @@ impl Group {
         for partition in self.machine.view().partitions() {
             for replica in partition.replicas.iter().take(first) {
                 let sum = sums.entry(by(replica)).or_default();
-                *sum = (sum.0 + 1, sum.1 + load(partition.group, 0));
+                *sum = (sum.0 + 1, sum.1 + load(partition.raft_group, 0));
             }
         }
         sums.into_values().collect()
@@ -145,7 +145,7 @@ fn is_within_one(sums: &[(u64, u64)]) -> bool {
 
 #[test]
 fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay_there() {
-    let mut group = Group::with_moves(3, 4);
+    let mut group = Cluster::with_moves(3, 4);
     group.fill(10, 100);
     for nodes in 4..=8 {
         group.let_join(nodes, 4);
@@ -172,7 +172,7 @@ fn a_thousand_partitions_end_within_one_replica_and_a_tenth_of_the_load_and_stay
 
 #[test]
 fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the_plan_is_made_twice() {
-    let mut group = Group::with_moves(3, 2);
+    let mut group = Cluster::with_moves(3, 2);
     group.fill(4, 30);
     (4..=6).for_each(|node| group.let_join(node, 2));
     assert_eq!(group.begin(&group.facts(false, None)), [], "nobody has asked");
@@ -183,7 +183,7 @@ fn nodes_that_join_together_get_their_share_and_nothing_else_moves_even_when_the
 
 #[test]
 fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
-    let mut group = Group::with_moves(3, 1);
+    let mut group = Cluster::with_moves(3, 1);
     group.fill(1, 60);
     group.let_join(4, 1);
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
@@ -195,7 +195,7 @@ fn a_node_that_joins_a_rack_shares_with_that_rack_alone() {
 
 #[test]
 fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
-    let mut group = Group::with_moves(4, 1);
+    let mut group = Cluster::with_moves(4, 1);
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
     group.fill(1, 20);
     group.run(Command::SetAway { node: NodeId(1), away: true });
@@ -214,9 +214,9 @@ fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
 
 #[test]
 fn one_voter_becomes_three_and_three_one_and_never_two() {
-    let mut group = Group::with_moves(1, 1);
+    let mut group = Cluster::with_moves(1, 1);
     group.fill(1, 6);
-    let voting = |group: &mut Group| {
+    let voting = |group: &mut Cluster| {
         group.carry_out(&group.facts(true, None));
         let view = group.machine.view();
         let of_partitions: BTreeSet<_> =
@@ -244,7 +244,7 @@ proptest! {
         nodes in prop::collection::vec((1..4_u16, 0..4_u32, 0..6_usize), 3..9),
         look in prop::option::of(0..1_u64),
     ) {
-        let mut group = Group::with_moves(3, 2);
+        let mut group = Cluster::with_moves(3, 2);
         group.fill(1, partitions);
         for (node, (shards, rack, state)) in (1..).zip(nodes) {
             group.let_join(node, shards);

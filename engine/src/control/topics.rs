@@ -2,7 +2,7 @@
 
 use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic, topic_exists};
 use crate::positions;
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicName, TopicSettings, check_not_reserved};

@@ -6,9 +6,9 @@ use super::{Coordinator, Settings};
 use crate::control::Control;
 use crate::metadata::Metadata;
 use crate::positions::{Command, Positions, SubscriptionName};
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use crate::shard::Shard;
-use crate::state_group::{StateGroup, StateMachine};
+use crate::state_machine::{ReplicatedStateMachine, StateMachine};
 use flumen_io::IoBackend;
 use flumen_io::local::{select2, timeout};
 use flumen_model::{Code, Error, Result, UnixMillis};
@@ -110,7 +110,10 @@ impl<B: IoBackend> Shard<B> {
 
     /// Waits until it is sure that this node led a group when this was called: nobody else had acked anything newer by then. One
     /// entry serves all who wait; where nobody else can lead, none is needed.
-    pub(super) async fn confirm_leading<M: StateMachine>(&self, group: &StateGroup<B, M>) -> Result<()> {
+    pub(super) async fn confirm_leading<M: StateMachine>(
+        &self,
+        group: &ReplicatedStateMachine<B, M>,
+    ) -> Result<()> {
         let (term, (last, _)) = (group.check_serving()?, group.reach());
         if is_alone(&group.log) {
             return Ok(());

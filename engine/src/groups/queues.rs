@@ -7,7 +7,7 @@ use crate::metadata::{Metadata, MetadataView, Topic};
 use crate::positions::{Position, Subscription};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
-    pub fn taken(&self) -> Vec<(GroupId, Offset)> {
+    pub fn taken(&self) -> Vec<(RaftGroupId, Offset)> {
         let Some(control) = self.control().filter(|control| control.positions.is_serving()) else {
             return Vec::new();
         };
@@ -73,7 +73,7 @@ impl<B: IoBackend> Shard<B> {
             for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
                 let Some(owner) = positions.subscription(topic.name.as_str()) else { continue };
                 taken.extend(topic.partitions.iter().filter_map(|partition| {
-                    Some((partition.group, owner.position(topic.id, partition.number)?.offset))
+                    Some((partition.raft_group, owner.position(topic.id, partition.number)?.offset))
                 }));
             }
         });

@@ -2,7 +2,7 @@
 
 use super::Partition;
 use super::waiting::not_leader;
-use crate::replicated::{Role, is_alone};
+use crate::raft_replica::{Role, is_alone};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};

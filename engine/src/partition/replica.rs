@@ -2,11 +2,11 @@
 
 use super::waiting::lost_leadership;
 use super::{Machine, Partition};
+use crate::raft_replica::{RaftReplica, Role, is_alone};
 use crate::recent::Recent;
-use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_log::GroupLog;
+use flumen_log::RaftGroupLog;
 use flumen_model::node::limits::{Limits, MOVING_REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
@@ -72,8 +72,8 @@ impl<B: IoBackend> Partition<B> {
     }
 }
 
-impl<B: IoBackend> Replicated<B> for Partition<B> {
-    fn log(&self) -> &Rc<GroupLog<B>> {
+impl<B: IoBackend> RaftReplica<B> for Partition<B> {
+    fn log(&self) -> &Rc<RaftGroupLog<B>> {
         &self.log
     }
 

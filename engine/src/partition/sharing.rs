@@ -7,7 +7,7 @@ use crate::ack::{Ack, AckSink, Acks, Appended};
 use crate::groups::Now;
 use crate::oneshot::{Giver, Taker, oneshot};
 use crate::producers::Producers;
-use crate::replicated::Role;
+use crate::raft_replica::Role;
 use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;

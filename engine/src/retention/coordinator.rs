@@ -9,7 +9,7 @@ use super::clocks::{Clocks, ClusterTime};
 use super::policy::{Hold, Retention, RetentionPolicy};
 use flumen_model::node::limits::RETENTION_HOLD_MS;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{GroupId, Mono, NodeId, UnixMillis};
+use flumen_model::{Mono, NodeId, RaftGroupId, UnixMillis};
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,7 @@ impl RetentionCoordinator {
     pub fn update(
         &mut self,
         members: &BTreeSet<NodeId>,
-        next_partition: GroupId,
+        next_partition: RaftGroupId,
         now: Mono,
         local: UnixMillis,
     ) -> RetentionPolicy {

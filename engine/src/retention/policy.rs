@@ -2,7 +2,7 @@
 
 use super::ClusterTime;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{GroupId, UnixMillis};
+use flumen_model::{RaftGroupId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Values of `retention.ms` and `retention.bytes`; `None` is unlimited.
@@ -44,7 +44,7 @@ pub struct Hold {
     /// The defaults before the change.
     pub previous: Retention,
     /// The id of the first partition created after the change. It and later ones never had the previous defaults.
-    pub next_partition: GroupId,
+    pub next_partition: RaftGroupId,
     /// When the hold ends.
     pub until: UnixMillis,
 }
@@ -79,7 +79,7 @@ impl Default for RetentionPolicy {
 
 impl RetentionPolicy {
     /// The defaults for a partition, including the holds that cover it.
-    pub fn held_defaults(&self, partition: GroupId) -> Retention {
+    pub fn held_defaults(&self, partition: RaftGroupId) -> Retention {
         let holds = self.holds.iter().filter(|hold| partition < hold.next_partition);
         holds.fold(self.defaults, |defaults, hold| defaults.max(hold.previous))
     }

@@ -3,13 +3,13 @@
 use super::*;
 use flumen_model::node::limits::{Limits, RETENTION_HOLD_MS};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{GroupId, Mono, NodeId, Offset, UnixMillis};
+use flumen_model::{Mono, NodeId, Offset, RaftGroupId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const DAY: u64 = 86_400_000;
-const OLD: GroupId = GroupId(20);
-const NEXT: GroupId = GroupId(21);
+const OLD: RaftGroupId = RaftGroupId(20);
+const NEXT: RaftGroupId = RaftGroupId(21);
 
 fn announcement(node: u32, retention_ms: i64) -> Announcement {
     let defaults = TopicSettings::default().altered([("retention.ms", &*retention_ms.to_string())]).unwrap();

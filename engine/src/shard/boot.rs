@@ -13,18 +13,18 @@ use crate::leadership::News;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::partition::{Machine, Partition, log_start_of, sequence_of};
 use crate::positions::Positions;
-use crate::state_group::StateGroup;
-use crate::table::GroupTable;
+use crate::state_machine::ReplicatedStateMachine;
+use crate::table::RaftGroupTable;
 use bytes::BytesMut;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::journal::ScanReport;
-use flumen_log::recovery::{self, RecoveredGroup, Replay, Traces};
+use flumen_log::recovery::{self, RecoveredRaftGroup, Replay, Traces};
 use flumen_log::segment::SegmentDamage;
-use flumen_log::{GroupLog, GroupState, ShardLogSpec};
+use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, PartitionNumber, Result, TopicId};
+use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ pub fn batch_bytes_max(journal_file_bytes: u64) -> usize {
 pub(crate) struct Machines {
     pub(crate) metadata: Metadata,
     pub(crate) positions: Positions,
-    pub(crate) partitions: BTreeMap<GroupId, Machine>,
+    pub(crate) partitions: BTreeMap<RaftGroupId, Machine>,
     producers_max: usize,
 }
 
@@ -81,47 +81,48 @@ fn refuse_unknown<T>(applied: Result<T>) -> Result<()> {
 }
 
 impl Replay for Machines {
-    fn restore(&mut self, group: GroupId, state: &GroupState) -> Result<()> {
-        match group {
-            GroupId::METADATA if !state.machine.is_empty() => {
+    fn restore(&mut self, raft_group: RaftGroupId, state: &RaftGroupState) -> Result<()> {
+        match raft_group {
+            RaftGroupId::METADATA if !state.machine.is_empty() => {
                 self.metadata = Metadata::restore(&state.machine)?
             }
-            GroupId::POSITIONS if !state.machine.is_empty() => {
+            RaftGroupId::POSITIONS if !state.machine.is_empty() => {
                 self.positions = Positions::restore(&state.machine)?
             }
-            _ if group.is_state() => {}
+            _ if raft_group.is_state() => {}
             _ => {
-                self.partitions.insert(group, Machine::restore(&state.machine, self.producers_max)?);
+                self.partitions.insert(raft_group, Machine::restore(&state.machine, self.producers_max)?);
             }
         }
         Ok(())
     }
 
-    fn apply(&mut self, group: GroupId, entry: &Entry) -> Result<Option<Offset>> {
-        match (group, entry.kind) {
-            (GroupId::METADATA, EntryKind::Command) => {
+    fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>> {
+        match (raft_group, entry.kind) {
+            (RaftGroupId::METADATA, EntryKind::Command) => {
                 refuse_unknown(self.metadata.apply(entry.index.0, &entry.data))?;
             }
-            (GroupId::POSITIONS, EntryKind::Command) => {
+            (RaftGroupId::POSITIONS, EntryKind::Command) => {
                 refuse_unknown(self.positions.apply(entry.index.0, &entry.data))?;
             }
             (_, EntryKind::Batch) => {
                 let view = BatchView::parse(&entry.data)?;
-                if let (Some(sequence), Some(machine)) = (sequence_of(&view), self.partitions.get_mut(&group))
+                if let (Some(sequence), Some(machine)) =
+                    (sequence_of(&view), self.partitions.get_mut(&raft_group))
                 {
                     machine.producers.replay(&sequence, view.base_offset(), view.max_timestamp());
                 }
             }
             _ => {
-                self.partitions.get_mut(&group).map_or(Ok(()), |machine| machine.apply(entry))?;
-                return Ok(self.log_start(group, entry));
+                self.partitions.get_mut(&raft_group).map_or(Ok(()), |machine| machine.apply(entry))?;
+                return Ok(self.log_start(raft_group, entry));
             }
         }
         Ok(None)
     }
 
-    fn log_start(&self, group: GroupId, entry: &Entry) -> Option<Offset> {
-        log_start_of(group, entry)
+    fn log_start(&self, raft_group: RaftGroupId, entry: &Entry) -> Option<Offset> {
+        log_start_of(raft_group, entry)
     }
 }
 
@@ -130,9 +131,9 @@ pub struct Inspected<B: IoBackend> {
     /// The metadata, when it was shard 0.
     pub view: MetadataView,
     /// Every group, with its segments.
-    pub groups: Vec<Rc<GroupLog<B>>>,
+    pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
-    pub unread: BTreeMap<GroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
     /// What the journal's scan said.
     pub report: ScanReport,
     /// What the journal shows of groups that are not among them.
@@ -146,8 +147,8 @@ pub struct Inspected<B: IoBackend> {
 pub async fn inspect<B: IoBackend>(backend: &B, spec: ShardLogSpec) -> Result<Inspected<B>> {
     let mut machines = Machines::new(&spec.limits);
     let found = recovery::inspect(backend, spec, &mut machines).await?;
-    let recovery::Inspected { groups, unread, traces, report } = found;
-    Ok(Inspected { view: machines.metadata.view(), groups, unread, report, traces })
+    let recovery::Inspected { raft_groups, unread, traces, report } = found;
+    Ok(Inspected { view: machines.metadata.view(), raft_groups, unread, report, traces })
 }
 
 impl<B: IoBackend> Shard<B> {
@@ -181,7 +182,7 @@ impl<B: IoBackend> Shard<B> {
             has_view: Cell::new(false),
             strangers: RefCell::default(),
             seed: config.seed,
-            partitions: RefCell::new(GroupTable::default()),
+            partitions: RefCell::new(RaftGroupTable::default()),
             control: None,
             view: RefCell::new(MetadataView::default()),
             inbox: RefCell::default(),
@@ -212,17 +213,17 @@ impl<B: IoBackend> Shard<B> {
             room: Room::default(),
             batch_bytes_max,
         };
-        let mut state_groups = BTreeMap::new();
-        for group in recovered.groups {
-            if group.log.group().is_state() {
-                state_groups.insert(group.log.group(), group);
+        let mut internal_raft_groups = BTreeMap::new();
+        for raft_group in recovered.raft_groups {
+            if raft_group.log.raft_group().is_state() {
+                internal_raft_groups.insert(raft_group.log.raft_group(), raft_group);
             } else {
-                shard.adopt(group, &mut machines);
+                shard.adopt(raft_group, &mut machines);
             }
         }
         if is_control {
-            if !state_groups.contains_key(&GroupId::METADATA)
-                && shard.traces.lost(GroupId::METADATA, own, true).is_some()
+            if !internal_raft_groups.contains_key(&RaftGroupId::METADATA)
+                && shard.traces.lost(RaftGroupId::METADATA, own, true).is_some()
             {
                 return Err(Error::new(
                     Code::Corrupt,
@@ -230,7 +231,7 @@ impl<B: IoBackend> Shard<B> {
                      restore the directory from a copy (docs/operate.md)",
                 ));
             }
-            shard.control = Some(shard.control_of(state_groups, machines, own, &config.members));
+            shard.control = Some(shard.control_of(internal_raft_groups, machines, own, &config.members));
         }
         let shard = Rc::new(shard);
         shard.resume();
@@ -238,21 +239,22 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A recovered partition. Its settings come with the first view.
-    fn adopt(&self, group: RecoveredGroup<B>, machines: &mut Machines) {
-        let id = group.log.group();
+    fn adopt(&self, raft_group: RecoveredRaftGroup<B>, machines: &mut Machines) {
+        let id = raft_group.log.raft_group();
         let machine = machines.partitions.remove(&id);
         let machine = machine.unwrap_or_else(|| Machine::new(self.limits.producers_per_partition_max));
-        let replica = group.log.state().replica;
-        let entries = group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();
-        let driver = group.restored.map(|restored| self.drive(id, replica, restored));
-        let partition = Partition::new(group.log, driver, machine, Rc::new(TopicSettings::default()));
+        let replica = raft_group.log.state().replica;
+        let entries =
+            raft_group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();
+        let driver = raft_group.restored.map(|restored| self.drive(id, replica, restored));
+        let partition = Partition::new(raft_group.log, driver, machine, Rc::new(TopicSettings::default()));
         partition.note_entries(&entries);
         self.partitions.borrow_mut().insert(id, Rc::new(partition));
     }
 
     fn control_of(
         &self,
-        mut found: BTreeMap<GroupId, RecoveredGroup<B>>,
+        mut found: BTreeMap<RaftGroupId, RecoveredRaftGroup<B>>,
         machines: Machines,
         own: ReplicaId,
         members: &[NodeId],
@@ -261,15 +263,15 @@ impl<B: IoBackend> Shard<B> {
             [] => Point::default(),
             _ => birth_point(members.iter().map(|node| state_replica(*node, None)), 0),
         };
-        let mut parts = |id: GroupId| match found.remove(&id) {
-            Some(group) => {
-                let replica = group.log.state().replica;
-                let driver = group.restored.map(|restored| self.drive(id, replica, restored));
-                (group.log, driver)
+        let mut parts = |id: RaftGroupId| match found.remove(&id) {
+            Some(raft_group) => {
+                let replica = raft_group.log.state().replica;
+                let driver = raft_group.restored.map(|restored| self.drive(id, replica, restored));
+                (raft_group.log, driver)
             }
             None if let Some(lost) = self.traces.lost(id, own, true) => {
                 let (topic, number) = (TopicId::INTERNAL, PartitionNumber(id.0 as u32));
-                (self.log.create_lost_group(id, topic, number, own, point.clone(), lost), None)
+                (self.log.create_lost_raft_group(id, topic, number, own, point.clone(), lost), None)
             }
             None => {
                 let number = PartitionNumber(id.0 as u32);
@@ -277,10 +279,15 @@ impl<B: IoBackend> Shard<B> {
                 (log, Some(driver))
             }
         };
-        let (log, driver) = parts(GroupId::METADATA);
-        let metadata = StateGroup::new(log, driver, machines.metadata);
-        let (log, driver) = parts(GroupId::POSITIONS);
-        Control::new(metadata, StateGroup::new(log, driver, machines.positions), self.node, &self.limits)
+        let (log, driver) = parts(RaftGroupId::METADATA);
+        let metadata = ReplicatedStateMachine::new(log, driver, machines.metadata);
+        let (log, driver) = parts(RaftGroupId::POSITIONS);
+        Control::new(
+            metadata,
+            ReplicatedStateMachine::new(log, driver, machines.positions),
+            self.node,
+            &self.limits,
+        )
     }
 
     /// Applies what the drivers know to be committed already, and hands their first Readys to the journal.

@@ -4,11 +4,11 @@
 use super::Shard;
 use super::room::Disk;
 use super::watch::{Place, Watch};
-use crate::replicated::Replicated;
+use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_log::GroupLog;
-use flumen_model::{GroupId, NodeId};
+use flumen_log::RaftGroupLog;
+use flumen_model::{NodeId, RaftGroupId};
 use flumen_replication::{Candidacy, Driver, Index, ReplicaId};
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ const OFFER_EVERY_TICKS: u64 = 100;
 /// A group that needs time.
 #[derive(Clone, Copy)]
 pub(super) struct Timed {
-    pub(super) group: GroupId,
+    pub(super) raft_group: RaftGroupId,
     /// When it is looked at next, and was last.
     next_at: u64,
     ticked_at: u64,
@@ -61,14 +61,14 @@ struct Asks {
 
 impl<B: IoBackend> Shard<B> {
     /// Gives a group the time that it needs. `asks`: it shall lead first.
-    pub(super) fn keep_time(&self, group: GroupId, asks: bool) {
-        if !self.clocked.borrow_mut().insert(group) {
+    pub(super) fn keep_time(&self, raft_group: RaftGroupId, asks: bool) {
+        if !self.clocked.borrow_mut().insert(raft_group) {
             return;
         }
         let now = self.now_ticks();
         let asks = asks.then_some(Asks { at: now + ASK_AGAIN_TICKS, again: ASK_AGAIN_TICKS });
         self.timed.borrow_mut().push(Timed {
-            group,
+            raft_group,
             next_at: now,
             ticked_at: now,
             ends: (Index(0), Index(0)),
@@ -86,7 +86,9 @@ impl<B: IoBackend> Shard<B> {
         let now = self.now_ticks();
         let mut timed = self.timed.take();
         for one in &mut timed {
-            if let Some(turn) = self.with_group(one.group, |replica| lose_leader(replica, node)).flatten() {
+            if let Some(turn) =
+                self.with_replica(one.raft_group, |replica| lose_leader(replica, node)).flatten()
+            {
                 one.asks = Some(Asks { at: now + turn * TURN_TICKS, again: TURN_TICKS });
                 one.next_at = now;
             }
@@ -96,16 +98,16 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A group is gone, and may come back as another replica.
-    pub(super) fn forget_time(&self, group: GroupId) {
-        self.clocked.borrow_mut().remove(&group);
-        self.resting.borrow_mut().remove(&group);
-        self.timed.borrow_mut().retain(|timed| timed.group != group);
+    pub(super) fn forget_time(&self, raft_group: RaftGroupId) {
+        self.clocked.borrow_mut().remove(&raft_group);
+        self.resting.borrow_mut().remove(&raft_group);
+        self.timed.borrow_mut().retain(|timed| timed.raft_group != raft_group);
     }
 
     /// Something has happened in a group that rests.
-    pub(super) fn rouse(&self, replica: &dyn Replicated<B>) {
+    pub(super) fn rouse(&self, replica: &dyn RaftReplica<B>) {
         replica.rests().set(false);
-        let timed = self.resting.borrow_mut().remove(&replica.log().group());
+        let timed = self.resting.borrow_mut().remove(&replica.log().raft_group());
         let now = self.now_ticks();
         self.timed.borrow_mut().extend(timed.map(|timed| Timed { led_at: now, ticked_at: now, ..timed }));
     }
@@ -117,8 +119,8 @@ impl<B: IoBackend> Shard<B> {
 
     fn wake_all_as_of(&self, ticked_at: u64) {
         let led_at = self.now_ticks();
-        for (group, timed) in self.resting.take() {
-            self.with_group(group, |replica| replica.rests().set(false));
+        for (raft_group, timed) in self.resting.take() {
+            self.with_replica(raft_group, |replica| replica.rests().set(false));
             self.timed.borrow_mut().push(Timed { led_at, ticked_at, ..timed });
         }
     }
@@ -159,7 +161,7 @@ impl<B: IoBackend> Shard<B> {
             self.wake_all_as_of(now_ticks - missed);
         }
         for timed in self.timed.borrow_mut().iter_mut() {
-            self.with_group(timed.group, |replica| timed.count_missed_ticks(replica, now_ticks));
+            self.with_replica(timed.raft_group, |replica| timed.count_missed_ticks(replica, now_ticks));
         }
     }
 
@@ -174,7 +176,8 @@ impl<B: IoBackend> Shard<B> {
         let mut timed = self.timed.take();
         timed.retain_mut(|timed| {
             timed.next_at > now_ticks
-                || self.with_group(timed.group, |one| self.tick_one(one, timed, now_ticks)) == Some(true)
+                || self.with_replica(timed.raft_group, |one| self.tick_one(one, timed, now_ticks))
+                    == Some(true)
         });
         let mut more = self.timed.borrow_mut();
         timed.append(&mut more);
@@ -186,8 +189,8 @@ impl<B: IoBackend> Shard<B> {
     /// A replica that lacks records cannot serve, but may be the only one with the newest: then it brings them to the others, and
     /// one of these takes over. Without room it can serve what there is, and another one had better lead. With a disk that does
     /// nothing its vote never counts.
-    fn candidacy(&self, log: &GroupLog<B>, leaderless_ticks: u64) -> Candidacy {
-        let has_room = self.has_room() || log.group().is_state();
+    fn candidacy(&self, log: &RaftGroupLog<B>, leaderless_ticks: u64) -> Candidacy {
+        let has_room = self.has_room() || log.raft_group().is_state();
         // A newcomer has nothing, and does not know yet what it lacks.
         let has_begun = log.state().start.index > Index(0);
         match (self.disk(), log.is_whole() && has_begun) {
@@ -199,10 +202,10 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Gives a group its ticks. Says whether it needs more, and else has put it aside.
-    fn tick_one(&self, replica: &dyn Replicated<B>, timed: &mut Timed, now_ticks: u64) -> bool {
+    fn tick_one(&self, replica: &dyn RaftReplica<B>, timed: &mut Timed, now_ticks: u64) -> bool {
         let is_whole = replica.log().is_whole();
         if !is_whole {
-            self.copies.lacks(replica.log().group());
+            self.copies.lacks(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica.log(), now_ticks - timed.led_at);
         let may_rest = is_whole && candidacy == Candidacy::Willing;
@@ -214,7 +217,7 @@ impl<B: IoBackend> Shard<B> {
             driver.set_candidacy(candidacy);
             if driver.is_resting() && self.goes_on_resting(replica, driver, may_rest, timed, now_ticks) {
                 replica.rests().set(true);
-                self.resting.borrow_mut().insert(timed.group, *timed);
+                self.resting.borrow_mut().insert(timed.raft_group, *timed);
                 return false;
             }
             (0..ticks).for_each(|_| driver.tick(now_ticks));
@@ -243,7 +246,7 @@ impl<B: IoBackend> Shard<B> {
     /// keeps the watch. Else it counts time.
     fn goes_on_resting(
         &self,
-        replica: &dyn Replicated<B>,
+        replica: &dyn RaftReplica<B>,
         driver: &mut Driver,
         may_rest: bool,
         timed: &mut Timed,
@@ -272,13 +275,13 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Whether all other members of a group that is led here are there, and this group need not be the one that looks.
-    fn is_watched(&self, replica: &dyn Replicated<B>, driver: &Driver, now_ticks: u64) -> bool {
-        let (group, watch): (_, &Watch) = (replica.log().group(), &self.watch);
+    fn is_watched(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
+        let (raft_group, watch): (_, &Watch) = (replica.log().raft_group(), &self.watch);
         let look = |id: ReplicaId, place: Place| {
             if driver.answering().any(|answering| answering == id) {
-                watch.keep(place, group, now_ticks);
+                watch.keep(place, raft_group, now_ticks);
             }
-            watch.hears(place, now_ticks) && watch.is_kept(place, group, now_ticks)
+            watch.hears(place, now_ticks) && watch.is_kept(place, raft_group, now_ticks)
         };
         let others = driver.conf().members().filter(|id| *id != driver.id());
         // Each is looked at, whatever is found at the first.
@@ -289,7 +292,7 @@ impl<B: IoBackend> Shard<B> {
 impl Timed {
     /// A late timer gives the driver at most [`CALM_TICKS`], so that a slow node starts no election. The rest of the elapsed time
     /// still counts against a leader's lease.
-    fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn Replicated<B>, now_ticks: u64) {
+    fn count_missed_ticks<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>, now_ticks: u64) {
         let missed = (now_ticks - self.ticked_at).saturating_sub(CALM_TICKS);
         self.ticked_at += missed;
         if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| missed > 0) {
@@ -317,7 +320,7 @@ impl Timed {
 }
 
 /// Forgets the leader of a group if it is on that node, and says whose turn it is to stand for election: the first one's is 0.
-fn lose_leader<B: IoBackend>(replica: &dyn Replicated<B>, node: NodeId) -> Option<u64> {
+fn lose_leader<B: IoBackend>(replica: &dyn RaftReplica<B>, node: NodeId) -> Option<u64> {
     let mut driver = replica.driver().borrow_mut();
     let driver = driver.as_mut().filter(|driver| !driver.is_leader())?;
     let leader: ReplicaId = driver.leader()?;

@@ -5,14 +5,14 @@ use super::Shard;
 use super::install::ANSWER_WITHIN;
 use crate::metadata::{MetadataView, Move, Side};
 use crate::partition::Partition;
-use crate::replicated::{Records, Replicated};
+use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::ReadBudget;
-use flumen_log::{Filling, GroupLog};
+use flumen_log::{Filling, RaftGroupLog};
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::FILL_PIECE_BYTES;
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ impl<B: IoBackend> Shard<B> {
     /// Offsets of committed records that replicas here lack.
     pub fn records_missing(&self) -> u64 {
         let lacking = self.copies.lacking.borrow();
-        let logs = lacking.iter().filter_map(|group| self.log.group(*group));
+        let logs = lacking.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
     }
 
@@ -45,17 +45,21 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::NotReady`] where this replica lacks them itself; else as [`Shard::read`].
-    pub async fn records(self: &Rc<Self>, group: GroupId, range: (Offset, Offset)) -> Result<Records> {
-        self.records_within(self.log.budget(), group, range).await
+    pub async fn records(
+        self: &Rc<Self>,
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> Result<Records> {
+        self.records_within(self.log.budget(), raft_group, range).await
     }
 
     pub(super) async fn records_within(
         self: &Rc<Self>,
         budget: &ReadBudget,
-        group: GroupId,
+        raft_group: RaftGroupId,
         (from, to): (Offset, Offset),
     ) -> Result<Records> {
-        let partition = self.partition(group)?;
+        let partition = self.partition(raft_group)?;
         let end = reach(&partition.log, from, to)?;
         let segments = partition.log.segments().expect("a partition has segments");
         let read = segments.read(&self.backend, budget, from, end, FILL_PIECE_BYTES).await;
@@ -72,8 +76,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The move that brings a group's replica here, unless it makes good the loss of another one.
-    fn errand<'v>(&self, view: &'v MetadataView, group: GroupId) -> Option<&'v Move> {
-        let moving = view.partition(group)?.1.moving.as_deref()?;
+    fn errand<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
+        let moving = view.partition(raft_group)?.1.moving.as_deref()?;
         (!moving.before.contains(&(self.node, self.id)) && !view.is_any_away(&moving.before))
             .then_some(moving)
     }
@@ -87,11 +91,11 @@ impl<B: IoBackend> Shard<B> {
             let (lacking, view) = (self.copies.lacking.borrow(), self.view.borrow());
             let by_turns =
                 lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
-            let fits = |group: GroupId| match lane {
-                Lane::Urgent => self.with_group(group, blocks_partition) == Some(true),
-                _ => self.errand(&view, group).is_some() == (lane == Lane::Move),
+            let fits = |raft_group: RaftGroupId| match lane {
+                Lane::Urgent => self.with_replica(raft_group, blocks_partition) == Some(true),
+                _ => self.errand(&view, raft_group).is_some() == (lane == Lane::Move),
             };
-            by_turns.copied().find(|group| fits(*group) && !self.copies.is_filling(*group))
+            by_turns.copied().find(|raft_group| fits(*raft_group) && !self.copies.is_filling(*raft_group))
         };
         let Some(next) = next else { return };
         self.copies.lacking.borrow_mut().remove(&next);
@@ -169,7 +173,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         self.log.join(&filling, &**self).await?;
-        tracing::info!(group = partition.group().0, "a replica has all of its records again");
+        tracing::info!(group = partition.raft_group().0, "a replica has all of its records again");
         Ok(())
     }
 
@@ -183,7 +187,7 @@ impl<B: IoBackend> Shard<B> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let (end, is_given_up) = self.copies.next_piece(partition.group(), range);
+        let (end, is_given_up) = self.copies.next_piece(partition.raft_group(), range);
         let Records { runs, end } = match is_given_up {
             true => Records { runs: Vec::new(), end },
             false => self.ask_others(partition, (range.0, end), turn).await?,
@@ -202,7 +206,7 @@ impl<B: IoBackend> Shard<B> {
         let nobody = || Error::new(Code::NotReady, "no other replica answers");
         let (mut others, sources, view) =
             (partition.others(), self.copies.sources.borrow().clone(), self.view());
-        let moving = view.partition(partition.group()).and_then(|(_, placed)| placed.moving.as_ref());
+        let moving = view.partition(partition.raft_group()).and_then(|(_, placed)| placed.moving.as_ref());
         others.sort_by_key(|place| {
             (
                 view.node(place.0).is_some_and(|node| node.away),
@@ -210,7 +214,7 @@ impl<B: IoBackend> Shard<B> {
             )
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(nobody)?;
-        let asked = sources.ok_or_else(nobody)?.records(at, partition.group(), range);
+        let asked = sources.ok_or_else(nobody)?.records(at, partition.raft_group(), range);
         timeout(&self.backend, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
     }
 
@@ -223,8 +227,9 @@ impl<B: IoBackend> Shard<B> {
         let paced = self.copies.paced_until.get().max(began).plus(time_at(self.limits.fill_bytes_per_second));
         self.copies.paced_until.set(paced);
         while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
-            let until =
-                self.throttle(partition.group()).map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
+            let until = self
+                .throttle(partition.raft_group())
+                .map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
             match until.since(self.backend.now()) {
                 Duration::ZERO => return,
                 left => self.backend.sleep(left.min(ASK_AGAIN)).await,
@@ -233,9 +238,9 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// This shard's part of what Kafka's tools allow a partition that moves, in bytes a second.
-    fn throttle(&self, group: GroupId) -> Option<u64> {
+    fn throttle(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.view.borrow();
-        let (moving, own) = (self.errand(&view, group)?, view.node(self.node)?);
+        let (moving, own) = (self.errand(&view, raft_group)?, view.node(self.node)?);
         let givers = moving.before.iter().filter_map(|(node, _)| view.node(*node));
         let rates = givers
             .map(|node| node.throttles[Side::Leader as usize])
@@ -246,12 +251,12 @@ impl<B: IoBackend> Shard<B> {
 
 /// Whether a replica leads while it lacks records, which happens when no complete replica is left. Its partition is unavailable
 /// until the backfill ends, so no rate limit applies.
-pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn Replicated<B>) -> bool {
+pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bool {
     replica.log().has_holes() && replica.driver().borrow().as_ref().is_some_and(Driver::is_leader)
 }
 
 /// How far the records from an offset on are here without a gap that others may have filled.
-fn reach<B: IoBackend>(log: &GroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
+fn reach<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
     let damaged = state.damaged.map(|damaged| damaged.from);

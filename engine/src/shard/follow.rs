@@ -5,13 +5,13 @@ use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
 use crate::partition::{Machine, Partition};
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_log::GroupLog;
+use flumen_log::RaftGroupLog;
 use flumen_log::recovery::Lost;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
+use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Conf, Config, Driver, Index, Point, ReplicaId, Restored, Term};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -41,7 +41,7 @@ fn is_led_elsewhere<B: IoBackend>(partition: &Partition<B>) -> bool {
 
 /// A group to make.
 pub(super) struct Birth {
-    pub(super) group: GroupId,
+    pub(super) raft_group: RaftGroupId,
     pub(super) topic: TopicId,
     pub(super) number: PartitionNumber,
     replica: ReplicaId,
@@ -76,14 +76,16 @@ impl<B: IoBackend> Shard<B> {
         let mut gone = match self.has_view.get() {
             true => {
                 let placed = before.topics_unlike(&view).flat_map(|topic| &topic.partitions);
-                placed.filter_map(|one| self.partitions.borrow().get(&one.group).cloned()).collect()
+                placed.filter_map(|one| self.partitions.borrow().get(&one.raft_group).cloned()).collect()
             }
             false => self.partitions(),
         };
-        gone.retain(|one| !(wanted.contains(&one.group()) || self.strangers.borrow().contains(&one.group())));
+        gone.retain(|one| {
+            !(wanted.contains(&one.raft_group()) || self.strangers.borrow().contains(&one.raft_group()))
+        });
         let retired = self.retired_in(&view, &before);
         gone.retain(|one| !retired.iter().any(|retired| retired.is(one)));
-        let strangers: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.group())).collect();
+        let strangers: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.raft_group())).collect();
         self.keep_strangers(&strangers, view.is_cluster())?;
         *self.view.borrow_mut() = view;
         for partition in gone {
@@ -104,22 +106,22 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
-    fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<GroupId>, fresh: &mut Vec<Birth>) {
+    fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<RaftGroupId>, fresh: &mut Vec<Birth>) {
         let settings = Rc::new(self.settings_of(topic));
         self.warn_of_capped_min_insync(topic, &settings);
         for partition in &topic.partitions {
             let Some(replica) = partition.at((self.node, self.id)) else {
                 continue;
             };
-            let (group, number, replica) = (partition.group, partition.number, replica.id);
-            wanted.insert(group);
-            if self.strangers.borrow().contains(&group) {
+            let (raft_group, number, replica) = (partition.raft_group, partition.number, replica.id);
+            wanted.insert(raft_group);
+            if self.strangers.borrow().contains(&raft_group) {
                 continue;
             }
             let (settings, replicas) = (settings.clone(), partition.replicas.clone());
             let is_born = partition.born.ids().any(|first| first == replica);
             let is_first = is_born && partition.leader_epoch_base == 0;
-            match self.partitions.borrow().get(&group) {
+            match self.partitions.borrow().get(&raft_group) {
                 Some(known) if known.log.state().replica >= replica || is_first => {
                     known.set_settings(settings);
                     known.set_replicas(replicas);
@@ -131,9 +133,10 @@ impl<B: IoBackend> Shard<B> {
                     };
                     // The traces of a group that is here, or comes back while the shard runs, are those of the replica before.
                     let are_its_own = known.is_none() && (is_first || !self.has_view.get());
-                    let lost = self.traces.lost(group, replica, !self.has_view.get()).filter(|_| are_its_own);
+                    let lost =
+                        self.traces.lost(raft_group, replica, !self.has_view.get()).filter(|_| are_its_own);
                     fresh.push(Birth {
-                        group,
+                        raft_group,
                         topic: topic.id,
                         number,
                         replica,
@@ -156,7 +159,7 @@ impl<B: IoBackend> Shard<B> {
             let message = format!(
                 "group {} is here, and the node's own metadata do not know of it: their newest part is lost; restore the \
                  directory from a copy (docs/operate.md)",
-                first.group()
+                first.raft_group()
             );
             return Err(Error::new(Code::Corrupt, message));
         }
@@ -164,10 +167,11 @@ impl<B: IoBackend> Shard<B> {
             TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
         let for_ever = Rc::new(for_ever);
         for stranger in strangers {
-            let (group, topic, partition) = (stranger.group().0, stranger.topic(), stranger.number().0);
-            tracing::warn!(group, %topic, partition, "the cluster's metadata do not know of a partition that is here: it stays on disk");
+            let (raft_group, topic, partition) =
+                (stranger.raft_group().0, stranger.topic(), stranger.number().0);
+            tracing::warn!(group = raft_group, %topic, partition, "the cluster's metadata do not know of a partition that is here: it stays on disk");
             stranger.set_settings(for_ever.clone());
-            self.strangers.borrow_mut().insert(stranger.group());
+            self.strangers.borrow_mut().insert(stranger.raft_group());
         }
         Ok(())
     }
@@ -214,23 +218,23 @@ impl<B: IoBackend> Shard<B> {
     }
 
     fn create(&self, birth: &Birth) -> Rc<Partition<B>> {
-        let Birth { group, topic, number, replica, .. } = *birth;
+        let Birth { raft_group, topic, number, replica, .. } = *birth;
         let start = birth.start.clone();
         let (log, driver) = match birth.lost {
             None => {
-                let (log, driver) = self.birth(group, topic, number, replica, start);
+                let (log, driver) = self.birth(raft_group, topic, number, replica, start);
                 (log, Some(driver))
             }
             Some(lost) => {
                 let end = lost.end.0;
-                tracing::error!(group = group.0, %topic, partition = number.0, end, "the state of a partition is lost: it is damaged from its first record on");
-                (self.log.create_lost_group(group, topic, number, replica, start, lost), None)
+                tracing::error!(group = raft_group.0, %topic, partition = number.0, end, "the state of a partition is lost: it is damaged from its first record on");
+                (self.log.create_lost_raft_group(raft_group, topic, number, replica, start, lost), None)
             }
         };
         let machine = Machine::new(self.limits.producers_per_partition_max);
         let partition = Rc::new(Partition::new(log, driver, machine, birth.settings.clone()));
         partition.set_replicas(birth.replicas.clone());
-        self.partitions.borrow_mut().insert(birth.group, partition.clone());
+        self.partitions.borrow_mut().insert(birth.raft_group, partition.clone());
         self.settle(&*partition, false);
         self.mark(&*partition);
         partition
@@ -239,19 +243,19 @@ impl<B: IoBackend> Shard<B> {
     /// The log and the driver of a new group, or of a new replica.
     pub(super) fn birth(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         topic: TopicId,
         number: PartitionNumber,
         replica: ReplicaId,
         start: Point,
-    ) -> (Rc<GroupLog<B>>, Driver) {
-        let log = self.log.create_group(group, topic, number, replica, start.clone());
+    ) -> (Rc<RaftGroupLog<B>>, Driver) {
+        let log = self.log.create_raft_group(raft_group, topic, number, replica, start.clone());
         let restored = if start == Point::default() { Restored::joining() } else { Restored::birth(start) };
-        (log, self.drive(group, replica, restored))
+        (log, self.drive(raft_group, replica, restored))
     }
 
     /// A driver at work. A sole voter campaigns at once, leads as soon as its term is durable, and needs no time unless others learn.
-    pub(super) fn drive(&self, group: GroupId, replica: ReplicaId, restored: Restored) -> Driver {
+    pub(super) fn drive(&self, raft_group: RaftGroupId, replica: ReplicaId, restored: Restored) -> Driver {
         let conf = &restored.start.conf;
         let place = conf.voters.iter().position(|voter| *voter == replica).unwrap_or(conf.voters.len());
         let is_newborn = restored.hard_state.term == restored.start.term && restored.entries.is_empty();
@@ -262,15 +266,15 @@ impl<B: IoBackend> Shard<B> {
             messages_in_flight_max: MESSAGES_IN_FLIGHT_MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
             // Nobody reads a partition where it is not led.
-            tells_commits: group.is_state(),
-            ..Config::new(replica, self.seed ^ group.0)
+            tells_commits: raft_group.is_state(),
+            ..Config::new(replica, self.seed ^ raft_group.0)
         };
         let mut driver = Driver::new(config, restored);
         if driver.is_sole_voter() {
             driver.campaign(0);
         }
         if !driver.conf().is_of(&[replica], &[]) {
-            self.keep_time(group, leads_first);
+            self.keep_time(raft_group, leads_first);
         }
         driver
     }
@@ -289,7 +293,7 @@ impl<B: IoBackend> Shard<B> {
         drop(self.backend.spawn(async move {
             for partition in untold.iter().filter(|partition| !partition.closed.get()) {
                 if let Err(error) = this.learn_times_of(partition).await {
-                    tracing::warn!(group = partition.group().0, %error, "old records have no time until the next start");
+                    tracing::warn!(group = partition.raft_group().0, %error, "old records have no time until the next start");
                 }
             }
         }));
@@ -302,11 +306,11 @@ impl<B: IoBackend> Shard<B> {
     }
 
     pub(super) fn let_go(&self, partition: &Partition<B>, why: &Error) {
-        self.partitions.borrow_mut().remove(&partition.group());
-        self.log.remove_group(partition.group());
-        self.copies.forget(partition.group());
-        self.forget_time(partition.group());
-        self.news.add(Leadership { group: partition.group(), leader: None, epoch: 0 });
+        self.partitions.borrow_mut().remove(&partition.raft_group());
+        self.log.remove_raft_group(partition.raft_group());
+        self.copies.forget(partition.raft_group());
+        self.forget_time(partition.raft_group());
+        self.news.add(Leadership { raft_group: partition.raft_group(), leader: None, epoch: 0 });
         partition.close(why);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Shard;
 use flumen_io::IoBackend;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::FUTURE_TIMESTAMP_MS;
 use flumen_model::node::topic::Timestamps;
@@ -18,7 +18,7 @@ impl<B: IoBackend> Shard<B> {
     /// partition may be on any shard or node. `client` returns the client's id and address.
     pub fn warn_of_future_timestamp(
         &self,
-        partition: GroupId,
+        partition: RaftGroupId,
         batch: &[u8],
         client: impl FnOnce() -> (String, SocketAddr),
     ) {

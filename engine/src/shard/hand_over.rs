@@ -2,11 +2,11 @@
 
 use super::Shard;
 use crate::partition::Partition;
-use crate::replicated::Replicated;
+use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_log::segment::Rot;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_replication::ReplicaId;
 use std::time::Duration;
 
@@ -18,14 +18,15 @@ const AGAIN: Duration = Duration::from_millis(100);
 impl<B: IoBackend> Shard<B> {
     /// Has other nodes lead the groups that this shard leads, as far as they can. Returns when that is so, or took too long.
     pub async fn hand_over(&self) {
-        let mut groups: Vec<GroupId> = self.partitions().iter().map(|partition| partition.group()).collect();
-        groups.extend(self.state_groups());
+        let mut raft_groups: Vec<RaftGroupId> =
+            self.partitions().iter().map(|partition| partition.raft_group()).collect();
+        raft_groups.extend(self.internal_raft_groups());
         let leaving = async {
             loop {
-                groups.retain(|group| {
-                    self.with_group(*group, |replica| self.offer(replica, true)) == Some(true)
+                raft_groups.retain(|raft_group| {
+                    self.with_replica(*raft_group, |replica| self.offer(replica, true)) == Some(true)
                 });
-                if groups.is_empty() || self.closing.get() {
+                if raft_groups.is_empty() || self.closing.get() {
                     return;
                 }
                 self.flush();
@@ -38,11 +39,11 @@ impl<B: IoBackend> Shard<B> {
     /// Stored records are damaged here, and others have them. One of these leads from now on; this replica follows, and neither leads
     /// nor stands for election before it has them again, unless nobody else could for long.
     pub(super) fn leave_to_others(&self, partition: &Partition<B>, rot: &Rot) {
-        let (group, damage) = (partition.group(), &rot.damage);
-        tracing::error!(group = group.0, from = rot.from.0, file = %damage.file.display(), position = damage.position,
+        let (raft_group, damage) = (partition.raft_group(), &rot.damage);
+        tracing::error!(group = raft_group.0, from = rot.from.0, file = %damage.file.display(), position = damage.position,
             what = damage.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
         partition.log.segments().expect("records lie in segments").note_rotten(rot);
-        self.copies.lacks(group);
+        self.copies.lacks(raft_group);
         self.rouse(partition);
         self.offer(partition, false);
         self.flush();
@@ -50,7 +51,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Asks the follower that is most up to date to lead; false when this replica does not lead, or nobody else can. Until one that
     /// lags has caught up the group takes nothing: that is for those in a hurry.
-    pub(super) fn offer(&self, replica: &dyn Replicated<B>, is_urgent: bool) -> bool {
+    pub(super) fn offer(&self, replica: &dyn RaftReplica<B>, is_urgent: bool) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
         let has_all = |id| driver.matched(id) >= Some(driver.commit());

@@ -2,11 +2,11 @@
 //! small and yields; none is on the way of an ack.
 
 use super::Shard;
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use flumen_io::IoBackend;
 use flumen_log::segment::Repaired;
-use flumen_log::{GroupLog, LogEvents};
-use flumen_model::{Code, Error, GroupId, Offset, Result, TopicId};
+use flumen_log::{LogEvents, RaftGroupLog};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -76,9 +76,10 @@ impl<B: IoBackend> Shard<B> {
     /// Finishes, in the background, what a crash cut short: trimmed segments, emptied trash, files that nobody
     /// knows. Called once the shard follows the metadata.
     pub async fn clean_up(&self) {
-        for (group, damage) in self.unread.take().iter().filter(|(group, _)| self.partition(**group).is_ok())
+        for (raft_group, damage) in
+            self.unread.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
-            tracing::error!(group = group.0, file = %damage.file.display(), position = damage.position, what = damage.what,
+            tracing::error!(group = raft_group.0, file = %damage.file.display(), position = damage.position, what = damage.what,
                 "acked data may be lost: the partition is read-only up to it");
         }
         let result = self.clean_up_or_fail().await;
@@ -118,13 +119,15 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The same once more for a partition whose files the journal refers to, when a checkpoint of this index has ended that.
-    fn clean_up_behind(&self, group: &Rc<GroupLog<B>>, index: u64) {
-        let (backend, log, group) = (self.backend.clone(), self.log.clone(), group.clone());
+    fn clean_up_behind(&self, raft_group: &Rc<RaftGroupLog<B>>, index: u64) {
+        let (backend, log, raft_group) = (self.backend.clone(), self.log.clone(), raft_group.clone());
         drop(self.backend.spawn(async move {
-            let segments = group.segments().expect("only records are referred to");
-            if log.checkpointed_up_to(&group, index).await
-                && let Err(error) =
-                    log.trim(&group, group.log_start()).await.and(segments.remove_orphans(&backend).await)
+            let segments = raft_group.segments().expect("only records are referred to");
+            if log.checkpointed_up_to(&raft_group, index).await
+                && let Err(error) = log
+                    .trim(&raft_group, raft_group.log_start())
+                    .await
+                    .and(segments.remove_orphans(&backend).await)
             {
                 tracing::warn!(%error, "left-over files stay until the next start");
             }
@@ -147,9 +150,9 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// An unknown partition, one that is not damaged, or the disk.
-    pub async fn accept_loss(self: &Rc<Self>, group: GroupId) -> Result<Vec<(Offset, Offset)>> {
-        let log = self.log.group(group).ok_or_else(|| {
-            Error::new(Code::UnknownTopic, format!("shard {} has no group {group}", self.id()))
+    pub async fn accept_loss(self: &Rc<Self>, raft_group: RaftGroupId) -> Result<Vec<(Offset, Offset)>> {
+        let log = self.log.raft_group(raft_group).ok_or_else(|| {
+            Error::new(Code::UnknownTopic, format!("shard {} has no group {raft_group}", self.id()))
         })?;
         if !is_alone(&log) {
             let message = "other replicas have what is lost here, and this one may have voted: keep the directory as it is";
@@ -167,7 +170,7 @@ impl<B: IoBackend> Shard<B> {
             ));
         }
         for path in &repaired.indexes {
-            tracing::warn!(group = group.0, path = %path.display(), "a damaged index was made anew");
+            tracing::warn!(group = raft_group.0, path = %path.display(), "a damaged index was made anew");
         }
         let mut lost = repaired.lost;
         // What the journal has lost lies behind what is stored.
@@ -176,7 +179,7 @@ impl<B: IoBackend> Shard<B> {
         lost.extend(of_journal.filter(|(from, to)| from < to));
         for (from, to) in &lost {
             tracing::warn!(
-                group = group.0,
+                group = raft_group.0,
                 from = from.0,
                 to = to.0,
                 "the loss of damaged records is accepted"
@@ -184,7 +187,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if let Some(damaged) = damaged {
             tracing::warn!(
-                group = group.0,
+                group = raft_group.0,
                 from = damaged.from.0,
                 "the partition is not taken for damaged any more"
             );

@@ -3,13 +3,13 @@
 
 use super::Shard;
 use crate::control::Control;
-use crate::replicated::{Replicated, Sources};
+use crate::raft_replica::{RaftReplica, Sources};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_log::{GroupLog, GroupState, Image, LogEvents};
+use flumen_log::{Image, LogEvents, RaftGroupLog, RaftGroupState};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Candidacy, Message, Ready};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,45 +35,45 @@ enum Install {
 #[derive(Default)]
 pub(crate) struct Copies {
     pub(super) sources: RefCell<Option<Rc<dyn Sources>>>,
-    installs: RefCell<BTreeMap<GroupId, Install>>,
+    installs: RefCell<BTreeMap<RaftGroupId, Install>>,
     installed: Cell<u64>,
     /// Groups without all of their records.
-    pub(super) lacking: RefCell<BTreeSet<GroupId>>,
+    pub(super) lacking: RefCell<BTreeSet<RaftGroupId>>,
     /// Groups whose replica here is damaged, and has lately heard from a leader.
-    pub(super) led_elsewhere: RefCell<BTreeSet<GroupId>>,
+    pub(super) led_elsewhere: RefCell<BTreeSet<RaftGroupId>>,
     /// Missing records that nobody has any more, and a person has given up.
-    pub(super) given_up: RefCell<BTreeMap<GroupId, Vec<(Offset, Offset)>>>,
+    pub(super) given_up: RefCell<BTreeMap<RaftGroupId, Vec<(Offset, Offset)>>>,
     /// For each [`Lane`](super::fill::Lane) the group that is being filled, or was last; and whether one is.
-    pub(super) filled: [Cell<(GroupId, bool)>; 3],
+    pub(super) filled: [Cell<(RaftGroupId, bool)>; 3],
     /// When the pieces that were fetched so far have had their time.
     pub(super) paced_until: Cell<Mono>,
 }
 
 impl Copies {
     /// The state machine that a log has begun anew with, and that is not durable yet.
-    pub(super) fn machine_of(&self, group: GroupId) -> Option<Bytes> {
-        match self.installs.borrow().get(&group) {
+    pub(super) fn machine_of(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        match self.installs.borrow().get(&raft_group) {
             Some(Install::Written(_, machine)) => Some(machine.clone()),
             _ => None,
         }
     }
 
-    pub(super) fn is_writing(&self, group: GroupId) -> bool {
-        self.installs.borrow().get(&group).is_some_and(|install| !matches!(install, Install::Asks))
+    pub(super) fn is_writing(&self, raft_group: RaftGroupId) -> bool {
+        self.installs.borrow().get(&raft_group).is_some_and(|install| !matches!(install, Install::Asks))
     }
 
-    pub(super) fn lacks(&self, group: GroupId) {
-        self.lacking.borrow_mut().insert(group);
+    pub(super) fn lacks(&self, raft_group: RaftGroupId) {
+        self.lacking.borrow_mut().insert(raft_group);
     }
 
-    pub(super) fn is_filling(&self, group: GroupId) -> bool {
-        self.filled.iter().any(|lane| lane.get() == (group, true))
+    pub(super) fn is_filling(&self, raft_group: RaftGroupId) -> bool {
+        self.filled.iter().any(|lane| lane.get() == (raft_group, true))
     }
 
     /// The front of a missing range, as far as it is all given up or all to be had; and whether it is given up.
-    pub(super) fn next_piece(&self, group: GroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
+    pub(super) fn next_piece(&self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
         let given_up = self.given_up.borrow();
-        match given_up.get(&group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
+        match given_up.get(&raft_group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
             Some(&(first, end)) if first <= from => (end.min(to), true),
             Some(&(first, _)) => (first.min(to), false),
             None => (to, false),
@@ -81,10 +81,10 @@ impl Copies {
     }
 
     /// A group is gone; it may come back as another replica.
-    pub(super) fn forget(&self, group: GroupId) {
-        self.installs.borrow_mut().remove(&group);
-        self.lacking.borrow_mut().remove(&group);
-        self.given_up.borrow_mut().remove(&group);
+    pub(super) fn forget(&self, raft_group: RaftGroupId) {
+        self.installs.borrow_mut().remove(&raft_group);
+        self.lacking.borrow_mut().remove(&raft_group);
+        self.given_up.borrow_mut().remove(&raft_group);
     }
 }
 
@@ -104,22 +104,26 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::NotReady`] of a replica that has none to give, or is not here.
-    pub async fn image(&self, group: GroupId) -> Result<Bytes> {
-        let log = self.with_group(group, |replica| {
-            let is_sound = replica.driver().borrow().is_some() && !self.copies.is_writing(group);
+    pub async fn image(&self, raft_group: RaftGroupId) -> Result<Bytes> {
+        let log = self.with_replica(raft_group, |replica| {
+            let is_sound = replica.driver().borrow().is_some() && !self.copies.is_writing(raft_group);
             is_sound.then(|| replica.log().clone())
         });
         let log = log.flatten().ok_or_else(|| {
             Error::new(
                 Code::NotReady,
-                format!("group {group} has no state to give here: ask another replica"),
+                format!("group {raft_group} has no state to give here: ask another replica"),
             )
         })?;
         // One instant: state and machine belong together.
-        let mut state =
-            GroupState { segments: Bytes::new(), holes: Vec::new(), damaged: None, ..log.state().clone() };
-        state.machine = match self.large_machine(group) {
-            None => self.machine_snapshot(group).unwrap_or_default(),
+        let mut state = RaftGroupState {
+            segments: Bytes::new(),
+            holes: Vec::new(),
+            damaged: None,
+            ..log.state().clone()
+        };
+        state.machine = match self.large_machine(raft_group) {
+            None => self.machine_snapshot(raft_group).unwrap_or_default(),
             Some(machine) => {
                 let mut whole = BytesMut::with_capacity(machine.bytes);
                 for piece in machine.pieces {
@@ -134,23 +138,23 @@ impl<B: IoBackend> Shard<B> {
 
     /// A leader has nothing more in memory of what a replica here lacks, and says so with the point where its log begins. A
     /// newer one is asked for, and takes that one's place.
-    pub(super) fn install(self: &Rc<Self>, group: GroupId, sign: Message) {
-        let place = self.with_group(group, |replica| replica.place_of(sign.from())).flatten();
+    pub(super) fn install(self: &Rc<Self>, raft_group: RaftGroupId, sign: Message) {
+        let place = self.with_replica(raft_group, |replica| replica.place_of(sign.from())).flatten();
         let sources = self.copies.sources.borrow().clone();
         let (Some(place), Some(sources)) = (place, sources) else { return };
-        if self.copies.installs.borrow().contains_key(&group) {
+        if self.copies.installs.borrow().contains_key(&raft_group) {
             return;
         }
-        self.copies.installs.borrow_mut().insert(group, Install::Asks);
+        self.copies.installs.borrow_mut().insert(raft_group, Install::Asks);
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            if let Err(error) = this.install_from(place, &*sources, group, sign).await {
+            if let Err(error) = this.install_from(place, &*sources, raft_group, sign).await {
                 // The leader says so again.
-                tracing::warn!(group = group.0, %error, "a replica stays behind for now");
+                tracing::warn!(group = raft_group.0, %error, "a replica stays behind for now");
             }
             let mut installs = this.copies.installs.borrow_mut();
-            if !matches!(installs.get(&group), Some(Install::Written(..))) {
-                installs.remove(&group);
+            if !matches!(installs.get(&raft_group), Some(Install::Written(..))) {
+                installs.remove(&raft_group);
             }
         }));
     }
@@ -159,17 +163,17 @@ impl<B: IoBackend> Shard<B> {
         self: &Rc<Self>,
         place: (NodeId, ShardId),
         sources: &dyn Sources,
-        group: GroupId,
+        raft_group: RaftGroupId,
         sign: Message,
     ) -> Result<()> {
-        let image = timeout(&self.backend, ANSWER_WITHIN, sources.image(place, group)).await;
+        let image = timeout(&self.backend, ANSWER_WITHIN, sources.image(place, raft_group)).await;
         let image = image.map_err(|_| Error::new(Code::NotReady, "the leader does not answer"))??;
         let bytes = image.len();
-        let state = GroupState::decode(image, group)?;
+        let state = RaftGroupState::decode(image, raft_group)?;
         if !self.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
             return Err(Error::new(Code::Busy, "the journal has no room for a new beginning"));
         }
-        let stepped = self.with_group(group, |replica| self.step_point(replica, sign, &state));
+        let stepped = self.with_replica(raft_group, |replica| self.step_point(replica, sign, &state));
         match stepped.transpose()?.flatten() {
             Some((log, ready)) => self.write_point(&log, ready, state).await,
             None => Ok(()),
@@ -179,16 +183,16 @@ impl<B: IoBackend> Shard<B> {
     /// Gives the point to the driver. Nothing comes back when the log reaches there already, or somebody else leads.
     fn step_point(
         &self,
-        replica: &dyn Replicated<B>,
+        replica: &dyn RaftReplica<B>,
         sign: Message,
-        state: &GroupState,
-    ) -> Result<Option<(Rc<GroupLog<B>>, Ready)>> {
+        state: &RaftGroupState,
+    ) -> Result<Option<(Rc<RaftGroupLog<B>>, Ready)>> {
         let log = replica.log();
         if (log.state().topic, log.state().partition) != (state.topic, state.partition) {
             return Err(Error::new(Code::Corrupt, "the leader gave the state of another partition"));
         }
         // A full disk gets room by what the new log start lets go of, and else no longer log.
-        if self.log.is_full() && !log.group().is_state() && state.log_start <= log.log_start() {
+        if self.log.is_full() && !log.raft_group().is_state() && state.log_start <= log.log_start() {
             return Err(Error::new(Code::DiskFull, "the disk is full: delete topics, or give it more room"));
         }
         replica.prepare(&state.machine, &self.limits)?;
@@ -199,7 +203,7 @@ impl<B: IoBackend> Shard<B> {
         while let Some(mut ready) = driver.take_ready() {
             if ready.write.point.is_some() {
                 driver.set_candidacy(Candidacy::Never);
-                self.copies.installs.borrow_mut().insert(log.group(), Install::Writes);
+                self.copies.installs.borrow_mut().insert(log.raft_group(), Install::Writes);
                 self.send(replica, std::mem::take(&mut ready.send));
                 return Ok(Some((log.clone(), ready)));
             }
@@ -210,24 +214,24 @@ impl<B: IoBackend> Shard<B> {
 
     async fn write_point(
         self: &Rc<Self>,
-        log: &Rc<GroupLog<B>>,
+        log: &Rc<RaftGroupLog<B>>,
         ready: Ready,
-        state: GroupState,
+        state: RaftGroupState,
     ) -> Result<()> {
-        let GroupState { log_start, next_offset, epochs, machine, .. } = state;
-        let (group, image) = (log.group(), Image { log_start, next_offset, epochs, machine });
+        let RaftGroupState { log_start, next_offset, epochs, machine, .. } = state;
+        let (raft_group, image) = (log.raft_group(), Image { log_start, next_offset, epochs, machine });
         while let Err(error) = self.log.install(log, ready.number, &ready.write, image.clone(), &**self).await
         {
             // The driver waits for this one write, and for nothing else.
-            tracing::error!(group = group.0, %error, "a replica cannot begin anew yet");
+            tracing::error!(group = raft_group.0, %error, "a replica cannot begin anew yet");
             self.backend.sleep(WRITE_AGAIN).await;
             if self.closing.get() {
                 return Err(error);
             }
         }
-        if self.log.group(group).is_some_and(|known| Rc::ptr_eq(&known, log)) {
+        if self.log.raft_group(raft_group).is_some_and(|known| Rc::ptr_eq(&known, log)) {
             let written = Install::Written(ready.number, image.machine);
-            self.copies.installs.borrow_mut().insert(group, written);
+            self.copies.installs.borrow_mut().insert(raft_group, written);
             self.log.hurry();
         }
         Ok(())
@@ -235,23 +239,23 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whether what is durable of a group may be applied; not while its log begins anew. When that is durable its state machine
     /// begins anew too.
-    pub(super) fn may_apply(&self, replica: &dyn Replicated<B>, number: Option<u64>) -> bool {
+    pub(super) fn may_apply(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) -> bool {
         if self.copies.installs.borrow().is_empty() {
             return true;
         }
         let log = replica.log();
-        match self.copies.installs.borrow().get(&log.group()) {
+        match self.copies.installs.borrow().get(&log.raft_group()) {
             None | Some(Install::Asks) => return true,
             Some(Install::Written(own, _)) if number.is_some_and(|number| number >= *own) => {}
             _ => return false,
         }
-        self.copies.installs.borrow_mut().remove(&log.group());
+        self.copies.installs.borrow_mut().remove(&log.raft_group());
         self.copies.installed.set(self.copies.installed.get() + 1);
         replica.begin_anew();
-        let (group, next) = (log.group().0, log.high_watermark().0);
-        tracing::info!(group, next, "a replica that was away has begun anew");
+        let (raft_group, next) = (log.raft_group().0, log.high_watermark().0);
+        tracing::info!(group = raft_group, next, "a replica that was away has begun anew");
         self.log_start_moved(log, log.log_start());
-        if log.group() == GroupId::METADATA {
+        if log.raft_group() == RaftGroupId::METADATA {
             self.control.iter().for_each(Control::publish);
         }
         true

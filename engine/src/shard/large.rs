@@ -8,13 +8,13 @@ use flumen_log::superblock::Feature;
 use flumen_model::node::limits::{
     BATCH_BYTES_HARD_MAX, BLOCK_BYTES, JOURNAL_FILES, ORDINARY_BATCH_BYTES_MAX,
 };
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 
 impl<B: IoBackend> Shard<B> {
     /// Has the directory take on large batches, once its topic wants one of this size. A failure is told when the batch is
     /// refused.
-    pub(super) async fn take_on_large(&self, group: GroupId, bytes: usize) {
-        if self.partition(group).is_ok_and(|partition| self.lacks_format(&partition, bytes)) {
+    pub(super) async fn take_on_large(&self, raft_group: RaftGroupId, bytes: usize) {
+        if self.partition(raft_group).is_ok_and(|partition| self.lacks_format(&partition, bytes)) {
             match self.log.take_on(Feature::LargeBatches).await {
                 Ok(()) => self.log.journal().take_large(),
                 Err(error) => tracing::error!(%error, "the directory does not take on batches over 4 MiB"),

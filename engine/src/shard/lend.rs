@@ -205,7 +205,7 @@ impl<B: IoBackend> Shard<B> {
             let lent = lent.flatten().unwrap_or_default();
             if let (Some(first), Some(last)) = (lent.first(), lent.last()) {
                 let records = batches_with(records, first.first..last.end);
-                self.tended.add(partition.group());
+                self.tended.add(partition.raft_group());
                 return Ok(Taken::Records(lent, records));
             }
             self.backend.yield_now().await;
@@ -217,7 +217,7 @@ impl<B: IoBackend> Shard<B> {
         self.wait_to_settle().await;
         let fates = partition
             .with_lending(share, self.delivery_time(), |lending, wanted, _| lending.skip_gap(gap, wanted))?;
-        self.tended.add(partition.group());
+        self.tended.add(partition.raft_group());
         self.commit_of(partition, partition.propose_fates(share, fates.unwrap_or_default())?).await
     }
 
@@ -259,7 +259,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         // Without a fate it waits for what was said before.
-        self.tended.add(partition.group());
+        self.tended.add(partition.raft_group());
         self.commit_of(partition, partition.propose_fates(share, fates)?).await
     }
 

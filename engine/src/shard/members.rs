@@ -6,10 +6,10 @@
 
 use super::Shard;
 use crate::metadata::{MetadataView, Node, NodeState, Replica};
-use crate::replicated::{Answer, Replicated, Role};
+use crate::raft_replica::{Answer, RaftReplica, Role};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_replication::{Driver, Index, ReplicaId, Term};
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,8 +34,8 @@ struct Aim {
 }
 
 impl Aim {
-    fn of(view: &MetadataView, group: GroupId) -> Option<Aim> {
-        if group.is_state() {
+    fn of(view: &MetadataView, raft_group: RaftGroupId) -> Option<Aim> {
+        if raft_group.is_state() {
             let nodes = view.nodes().iter();
             let voters = nodes.clone().filter(|node| node.votes).map(Node::state_replica).collect();
             let learners = nodes.clone().filter(|node| !node.votes && node.state != NodeState::Lost);
@@ -46,7 +46,7 @@ impl Aim {
                 ticket,
             });
         }
-        let (_, placed) = view.partition(group)?;
+        let (_, placed) = view.partition(raft_group)?;
         let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id).collect();
         let (voters, learners) = placed.wanted().split_at(placed.voters().len());
         Some(Aim {
@@ -99,9 +99,9 @@ impl<B: IoBackend> Shard<B> {
                     .for_each(|way| way.version_min = way.version_min.or(Some(version)));
             }
             for _ in 0..STEPS {
-                self.ways
-                    .borrow_mut()
-                    .retain(|group, way| self.with_group(*group, |one| self.step(one, way)) == Some(true));
+                self.ways.borrow_mut().retain(|raft_group, way| {
+                    self.with_replica(*raft_group, |one| self.step(one, way)) == Some(true)
+                });
                 self.flush();
                 self.backend.sleep(LOOK_EVERY / STEPS).await;
             }
@@ -115,7 +115,7 @@ impl<B: IoBackend> Shard<B> {
                 partition.load.look(now);
                 if partition.log.has_holes() {
                     // It may be alone by now, and is filled only when it is given time.
-                    self.keep_time(partition.group(), false);
+                    self.keep_time(partition.raft_group(), false);
                 }
                 self.find_way(&**partition);
             }
@@ -127,12 +127,12 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    fn find_way(&self, replica: &dyn Replicated<B>) {
-        let (driver, group) = (replica.driver().borrow(), replica.log().group());
+    fn find_way(&self, replica: &dyn RaftReplica<B>) {
+        let (driver, raft_group) = (replica.driver().borrow(), replica.log().raft_group());
         if let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader())
-            && Aim::of(&self.view.borrow(), group).is_some_and(|aim| !aim.is_over(driver))
+            && Aim::of(&self.view.borrow(), raft_group).is_some_and(|aim| !aim.is_over(driver))
         {
-            self.ways.borrow_mut().entry(group).or_insert(Way {
+            self.ways.borrow_mut().entry(raft_group).or_insert(Way {
                 term: driver.term(),
                 version_min: None,
                 fence: None,
@@ -141,10 +141,12 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Makes the next step, if there is one now. Says whether there may be more.
-    fn step(&self, replica: &dyn Replicated<B>, way: &mut Way) -> bool {
+    fn step(&self, replica: &dyn RaftReplica<B>, way: &mut Way) -> bool {
         let (mut driver, view) = (replica.driver().borrow_mut(), self.view.borrow());
         let leading = driver.as_mut().filter(|driver| driver.is_leader() && driver.term() == way.term);
-        let Some((driver, aim)) = leading.zip(Aim::of(&view, replica.log().group())) else { return false };
+        let Some((driver, aim)) = leading.zip(Aim::of(&view, replica.log().raft_group())) else {
+            return false;
+        };
         let is_informed = way.version_min.is_some_and(|version| view.version() >= version);
         // One that lacks records sends nobody away who has them.
         let may_act =
@@ -170,9 +172,9 @@ impl<B: IoBackend> Shard<B> {
             }
             match self.unfilled() {
                 None => tell(),
-                Some(group) if look.is_multiple_of(TELL_EVERY) => {
+                Some(raft_group) if look.is_multiple_of(TELL_EVERY) => {
                     tracing::warn!(
-                        group = group.0,
+                        group = raft_group.0,
                         "the new disk still lacks a part: no other disk can be replaced before"
                     );
                 }
@@ -183,21 +185,22 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A group whose replica here does not count yet in place of the lost one.
-    fn unfilled(&self) -> Option<GroupId> {
+    fn unfilled(&self) -> Option<RaftGroupId> {
         let view = self.view();
-        let counts = |replica: &dyn Replicated<B>| {
+        let counts = |replica: &dyn RaftReplica<B>| {
             // Whoever is damaged again is another story.
-            let (driver, aim) = (replica.driver().borrow(), Aim::of(&view, replica.log().group()));
+            let (driver, aim) = (replica.driver().borrow(), Aim::of(&view, replica.log().raft_group()));
             let Some((driver, aim)) = driver.as_ref().zip(aim) else { return true };
             let votes = driver.conf().voters.contains(&driver.id()) && !driver.conf().is_joint();
             !aim.voters.contains(&driver.id()) || (votes && replica.log().is_whole())
         };
-        let here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.group);
-        here.chain(self.state_groups()).find(|group| self.with_group(*group, counts) != Some(true))
+        let here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.raft_group);
+        here.chain(self.internal_raft_groups())
+            .find(|raft_group| self.with_replica(*raft_group, counts) != Some(true))
     }
 
     /// Those that this shard has.
-    pub(super) fn state_groups(&self) -> impl Iterator<Item = GroupId> {
-        self.control.iter().flat_map(|_| [GroupId::METADATA, GroupId::POSITIONS])
+    pub(super) fn internal_raft_groups(&self) -> impl Iterator<Item = RaftGroupId> {
+        self.control.iter().flat_map(|_| [RaftGroupId::METADATA, RaftGroupId::POSITIONS])
     }
 }

@@ -5,7 +5,7 @@ use super::Shard;
 use crate::metadata::NodeState;
 use crate::partition::Partition;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,28 +24,32 @@ impl<B: IoBackend> Shard<B> {
         let mut ready = BTreeSet::new();
         while !self.closing.get() {
             self.backend.sleep(LOOK_EVERY).await;
-            let now: BTreeSet<GroupId> =
-                self.partitions().iter().filter(|one| self.could_go(one)).map(|one| one.group()).collect();
-            let leaving: Vec<GroupId> = now.intersection(&ready).take(AT_ONCE).copied().collect();
-            leaving.iter().for_each(|group| self.send_home(*group));
-            self.leave_state_groups();
+            let now: BTreeSet<RaftGroupId> = self
+                .partitions()
+                .iter()
+                .filter(|one| self.could_go(one))
+                .map(|one| one.raft_group())
+                .collect();
+            let leaving: Vec<RaftGroupId> = now.intersection(&ready).take(AT_ONCE).copied().collect();
+            leaving.iter().for_each(|raft_group| self.send_home(*raft_group));
+            self.transfer_internal_leaderships();
             self.flush();
             ready = now;
         }
     }
 
     /// Hands partitions over to the replicas that shall lead them now, and says of each whether that one leads.
-    pub async fn elect(&self, groups: &[GroupId]) -> Vec<Result<()>> {
+    pub async fn elect(&self, raft_groups: &[RaftGroupId]) -> Vec<Result<()>> {
         for _ in 0..ASKS {
-            let open: Vec<_> = groups
+            let open: Vec<_> = raft_groups
                 .iter()
-                .filter(|group| !self.is_at_home(**group))
-                .filter_map(|group| self.partition(*group).ok())
+                .filter(|raft_group| !self.is_at_home(**raft_group))
+                .filter_map(|raft_group| self.partition(*raft_group).ok())
                 .collect();
             if open.is_empty() {
                 break;
             }
-            open.iter().filter(|one| self.could_go(one)).for_each(|one| self.send_home(one.group()));
+            open.iter().filter(|one| self.could_go(one)).for_each(|one| self.send_home(one.raft_group()));
             self.flush();
             self.backend.sleep(ASK_EVERY).await;
         }
@@ -55,22 +59,25 @@ impl<B: IoBackend> Shard<B> {
                 "the replica that shall lead is away, or lacks something: see `flumen cluster status`",
             )
         };
-        groups.iter().map(|group| self.is_at_home(*group).then_some(()).ok_or_else(refused)).collect()
+        raft_groups
+            .iter()
+            .map(|raft_group| self.is_at_home(*raft_group).then_some(()).ok_or_else(refused))
+            .collect()
     }
 
-    fn is_at_home(&self, group: GroupId) -> bool {
+    fn is_at_home(&self, raft_group: RaftGroupId) -> bool {
         self.view
             .borrow()
-            .partition(group)
-            .is_some_and(|(_, placed)| self.leader_of(group) == Some(placed.replicas[0].node))
+            .partition(raft_group)
+            .is_some_and(|(_, placed)| self.leader_of(raft_group) == Some(placed.replicas[0].node))
     }
 
     /// A node that shall be emptied leads nothing, even where it has to go on voting.
-    fn leave_state_groups(&self) {
+    fn transfer_internal_leaderships(&self) {
         let view = self.view();
         let active = || view.nodes().iter().filter(|node| node.state == NodeState::Active);
-        for group in self.state_groups().filter(|_| active().all(|node| node.id != self.node)) {
-            self.with_group(group, |replica| {
+        for raft_group in self.internal_raft_groups().filter(|_| active().all(|node| node.id != self.node)) {
+            self.with_replica(raft_group, |replica| {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut()
                     && let Some(next) = active().find(|node| driver.may_lead(node.state_replica()))
                 {
@@ -84,7 +91,7 @@ impl<B: IoBackend> Shard<B> {
     /// Whether the partition is led here, and the replica that shall lead it is there and has everything.
     fn could_go(&self, partition: &Partition<B>) -> bool {
         let view = self.view.borrow();
-        let Some((_, placed)) = view.partition(partition.group()) else { return false };
+        let Some((_, placed)) = view.partition(partition.raft_group()) else { return false };
         let first = &placed.replicas[0];
         let driver = partition.driver.borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return false };
@@ -93,9 +100,9 @@ impl<B: IoBackend> Shard<B> {
             && driver.matched(first.id).is_some_and(|matched| matched >= driver.commit())
     }
 
-    fn send_home(&self, group: GroupId) {
-        let first = self.view.borrow().partition(group).map(|(_, placed)| placed.replicas[0].id);
-        if let (Some(first), Ok(partition)) = (first, self.partition(group)) {
+    fn send_home(&self, raft_group: RaftGroupId) {
+        let first = self.view.borrow().partition(raft_group).map(|(_, placed)| placed.replicas[0].id);
+        if let (Some(first), Ok(partition)) = (first, self.partition(raft_group)) {
             if let Some(driver) = partition.driver.borrow_mut().as_mut() {
                 driver.transfer_leader(first);
             }

@@ -4,7 +4,7 @@
 
 use super::Shard;
 use crate::partition::{Partition, TailRead};
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Compression};
@@ -122,7 +122,7 @@ impl<B: IoBackend> Shard<B> {
                 return shard.leave_to_others(&partition, &rot);
             }
             let damage = &rot.damage;
-            tracing::error!(group = partition.group().0, from = rot.from.0, file = %damage.file.display(),
+            tracing::error!(group = partition.raft_group().0, from = rot.from.0, file = %damage.file.display(),
                 position = damage.position, what = damage.what,
                 "acked records are damaged: the partition is read-only up to them");
             if partition.note_rot(rot.from) {
@@ -135,7 +135,7 @@ impl<B: IoBackend> Shard<B> {
     async fn remember_rot(self: Rc<Self>, partition: Rc<Partition<B>>) {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
             // The spreader meets the same disk and ends the process if it must; the next read finds the damage again.
-            tracing::error!(group = partition.group().0, %error, "damage is not remembered over a restart");
+            tracing::error!(group = partition.raft_group().0, %error, "damage is not remembered over a restart");
         }
     }
 

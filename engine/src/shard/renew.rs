@@ -28,9 +28,9 @@ impl<B: IoBackend> Shard<B> {
             self.backend.sleep(LOOK_EVERY).await;
             let (led, is_known) = (self.copies.led_elsewhere.take(), self.view().features() & features != 0);
             damaged.retain(|one| !one.closed.get());
-            for partition in damaged.extract_if(.., |one| is_known && led.contains(&one.group())) {
+            for partition in damaged.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
                 wish(Command::RenewReplica {
-                    group: partition.group(),
+                    raft_group: partition.raft_group(),
                     replica: partition.log.state().replica,
                 });
             }

@@ -5,11 +5,11 @@ use super::Shard;
 use crate::control::Control;
 use crate::leadership::Leadership;
 use crate::partition::log_start_of;
-use crate::replicated::{Peers, Replicated, Role, is_alone};
+use crate::raft_replica::{Peers, RaftReplica, Role, is_alone};
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_log::GroupLog;
-use flumen_model::{GroupId, NodeId, Offset, ShardId};
+use flumen_log::RaftGroupLog;
+use flumen_model::{NodeId, Offset, RaftGroupId, ShardId};
 use flumen_replication::{Driver, EntryKind, Message, Ready, ReplicaId, Term};
 use std::rc::Rc;
 
@@ -21,17 +21,17 @@ impl<B: IoBackend> Shard<B> {
 
     /// Takes a message from another replica of a group here. What follows from it is written and sent with the next
     /// [`Shard::flush`], at the latest.
-    pub fn hear(self: &Rc<Self>, group: GroupId, message: Message) {
+    pub fn hear(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
         // The leader has in memory no more of what this replica lacks.
         if message.is_snapshot() {
-            return self.install(group, message);
+            return self.install(raft_group, message);
         }
         let bytes = message.payload_bytes();
         // Without room nothing is taken, and the leader sends again: a follower must not grow the journal.
-        if bytes > 0 && !(self.admits(2 * bytes) && self.takes_batches(group, &message)) {
+        if bytes > 0 && !(self.admits(2 * bytes) && self.takes_batches(raft_group, &message)) {
             return;
         }
-        self.with_group(group, |replica| {
+        self.with_replica(raft_group, |replica| {
             if let Some(place) = replica.place_of(message.from()) {
                 self.watch.hear(place, self.now_ticks());
             }
@@ -44,7 +44,7 @@ impl<B: IoBackend> Shard<B> {
                 }
             } else if let Some(term) = leads_in {
                 // A damaged replica takes nothing, and still knows who leads.
-                self.copies.led_elsewhere.borrow_mut().insert(group);
+                self.copies.led_elsewhere.borrow_mut().insert(raft_group);
                 if (from, term) != replica.told().get() {
                     self.tell(replica, (from, term));
                 }
@@ -56,7 +56,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whether this replica can take a message's batches. What has none, such as a log start that moves, is taken from a full
     /// disk too: it makes room.
-    fn takes_batches(&self, group: GroupId, message: &Message) -> bool {
+    fn takes_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
             tracing::error!(
@@ -66,12 +66,12 @@ impl<B: IoBackend> Shard<B> {
             );
             return false;
         }
-        !self.is_full_for(group) && !self.closing.get()
+        !self.is_full_for(raft_group) && !self.closing.get()
     }
 
     /// A piece of a group's log did not leave for a replica elsewhere.
-    pub fn lost(&self, group: GroupId, to: ReplicaId, was_snapshot: bool) {
-        self.with_group(group, |replica| {
+    pub fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+        self.with_replica(raft_group, |replica| {
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 match was_snapshot {
                     true => driver.report_snapshot(to, false),
@@ -85,9 +85,10 @@ impl<B: IoBackend> Shard<B> {
     /// Whatever was under way to a shard elsewhere may be lost.
     pub fn cut(&self, node: NodeId, shard: ShardId) {
         self.rouse_all();
-        let groups: Vec<GroupId> = self.timed.borrow().iter().map(|timed| timed.group).collect();
-        for group in groups {
-            self.with_group(group, |replica| {
+        let raft_groups: Vec<RaftGroupId> =
+            self.timed.borrow().iter().map(|timed| timed.raft_group).collect();
+        for raft_group in raft_groups {
+            self.with_replica(raft_group, |replica| {
                 if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                     let all: Vec<_> = driver.conf().members().collect();
                     let there = all.into_iter().filter(|id| replica.place_of(*id) == Some((node, shard)));
@@ -106,35 +107,35 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Where a group's driver is, in words: for whoever looks for a fault.
-    pub fn driver_in_words(&self, group: GroupId) -> String {
-        let words = self.with_group(group, |replica| format!("{:?}", replica.driver().borrow()));
-        words.unwrap_or_else(|| format!("group {group} is not here"))
+    pub fn driver_in_words(&self, raft_group: RaftGroupId) -> String {
+        let words = self.with_replica(raft_group, |replica| format!("{:?}", replica.driver().borrow()));
+        words.unwrap_or_else(|| format!("group {raft_group} is not here"))
     }
 
     /// Looks at a group of this shard, whatever it is.
-    pub(super) fn with_group<T>(
+    pub(super) fn with_replica<T>(
         &self,
-        group: GroupId,
-        look: impl FnOnce(&dyn Replicated<B>) -> T,
+        raft_group: RaftGroupId,
+        look: impl FnOnce(&dyn RaftReplica<B>) -> T,
     ) -> Option<T> {
-        match (group, &self.control) {
-            (GroupId::METADATA, Some(control)) => Some(look(&control.metadata)),
-            (GroupId::POSITIONS, Some(control)) => Some(look(&control.positions)),
+        match (raft_group, &self.control) {
+            (RaftGroupId::METADATA, Some(control)) => Some(look(&control.metadata)),
+            (RaftGroupId::POSITIONS, Some(control)) => Some(look(&control.positions)),
             _ => {
-                let partition = self.partitions.borrow().get(&group).cloned();
+                let partition = self.partitions.borrow().get(&raft_group).cloned();
                 partition.map(|partition| look(&*partition))
             }
         }
     }
 
     /// Has the next flush look at a group.
-    pub(crate) fn mark(&self, replica: &dyn Replicated<B>) {
+    pub(crate) fn mark(&self, replica: &dyn RaftReplica<B>) {
         if !replica.dirty().replace(true) {
-            self.dirty.borrow_mut().push(replica.log().group());
+            self.dirty.borrow_mut().push(replica.log().raft_group());
         }
     }
 
-    pub(super) fn write_ready(&self, replica: &dyn Replicated<B>) {
+    pub(super) fn write_ready(&self, replica: &dyn RaftReplica<B>) {
         // With others, an answer of theirs may have committed something that is durable here already.
         if !is_alone(replica.log()) {
             self.advance(replica, None);
@@ -144,7 +145,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn hand_out(&self, replica: &dyn Replicated<B>, ready: Ready) {
+    pub(super) fn hand_out(&self, replica: &dyn RaftReplica<B>, ready: Ready) {
         if !ready.write.is_empty() {
             replica.appending(&ready.write.entries);
             self.log.write(replica.log(), ready.number, &ready.write);
@@ -154,7 +155,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn take_readys(&self, replica: &dyn Replicated<B>, driver: &mut Driver) {
+    pub(super) fn take_readys(&self, replica: &dyn RaftReplica<B>, driver: &mut Driver) {
         if replica.rests().get() && !driver.is_resting() {
             self.rouse(replica);
         }
@@ -178,19 +179,19 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn send(&self, replica: &dyn Replicated<B>, messages: Vec<Message>) {
+    pub(super) fn send(&self, replica: &dyn RaftReplica<B>, messages: Vec<Message>) {
         let peers = self.peers.borrow();
         let Some(peers) = &*peers else { return };
         for message in messages {
             if let Some(place) = replica.place_of(message.to()) {
                 self.heartbeats.set(self.heartbeats.get() + u64::from(message.is_heartbeat()));
-                peers.send(place, replica.log().group(), message);
+                peers.send(place, replica.log().raft_group(), message);
             }
         }
     }
 
     /// A Ready is durable (or none is meant): what is committed is applied.
-    pub(super) fn advance(&self, replica: &dyn Replicated<B>, number: Option<u64>) {
+    pub(super) fn advance(&self, replica: &dyn RaftReplica<B>, number: Option<u64>) {
         if !self.may_apply(replica, number) {
             return;
         }
@@ -207,7 +208,7 @@ impl<B: IoBackend> Shard<B> {
         let mut log_start = None;
         for entry in &entries {
             self.log.apply(log, entry);
-            if let Some(to) = log_start_of(log.group(), entry) {
+            if let Some(to) = log_start_of(log.raft_group(), entry) {
                 log.move_log_start(to);
                 log_start = log_start.max(Some(to));
             }
@@ -218,7 +219,7 @@ impl<B: IoBackend> Shard<B> {
             if !is_alone(log) {
                 if entries.iter().any(|entry| entry.kind == EntryKind::Conf) {
                     // It may have been alone until now.
-                    self.keep_time(log.group(), false);
+                    self.keep_time(log.raft_group(), false);
                 }
                 self.take_readys(replica, driver);
             }
@@ -232,13 +233,13 @@ impl<B: IoBackend> Shard<B> {
         if let Some(to) = log_start {
             self.log_start_moved(log, to);
         }
-        if has_committed && log.group() == GroupId::METADATA {
+        if has_committed && log.raft_group() == RaftGroupId::METADATA {
             self.control.iter().for_each(Control::publish);
         }
     }
 
     /// Leadership may have come or gone: the group looks what that means for its clients, and others are told.
-    pub(super) fn settle(&self, replica: &dyn Replicated<B>, has_committed: bool) {
+    pub(super) fn settle(&self, replica: &dyn RaftReplica<B>, has_committed: bool) {
         let (role, leader) = {
             let driver = replica.driver().borrow();
             let state = replica.log().state();
@@ -258,8 +259,8 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    fn tell(&self, replica: &dyn Replicated<B>, (leader, term): (ReplicaId, Term)) {
-        let (group, own) = (replica.log().group(), replica.log().state().replica);
+    fn tell(&self, replica: &dyn RaftReplica<B>, (leader, term): (ReplicaId, Term)) {
+        let (raft_group, own) = (replica.log().raft_group(), replica.log().state().replica);
         let place = match leader {
             ReplicaId::NONE => None,
             leader if leader == own => Some((self.node, self.id)),
@@ -270,7 +271,7 @@ impl<B: IoBackend> Shard<B> {
             },
         };
         replica.told().set((leader, term));
-        self.news.add(Leadership { group, leader: place, epoch: term.0 });
+        self.news.add(Leadership { raft_group, leader: place, epoch: term.0 });
     }
 
     /// Who leads the groups of this shard, as far as that has changed since the last call; waits until it has. Nothing when
@@ -280,12 +281,12 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Lets go of stored records below a log start that has moved, in the background.
-    pub(super) fn log_start_moved(&self, moved: &Rc<GroupLog<B>>, to: Offset) {
+    pub(super) fn log_start_moved(&self, moved: &Rc<RaftGroupLog<B>>, to: Offset) {
         let (log, moved) = (self.log.clone(), moved.clone());
         // Nobody waits: what a crash leaves over is found and deleted at the next start.
         drop(self.backend.spawn(async move {
             if let Err(error) = log.trim(&moved, to).await {
-                tracing::warn!(group = moved.group().0, %error, "trimmed segments are not deleted yet");
+                tracing::warn!(group = moved.raft_group().0, %error, "trimmed segments are not deleted yet");
             }
         }));
     }

@@ -8,7 +8,7 @@ use crate::retention::{AppendTimes, ClusterTime, Retention, RetentionPolicy};
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::Segments;
 use flumen_model::node::limits::{CLOCK_SKEW_MS_MAX, FUTURE_TIMESTAMP_MS};
-use flumen_model::{GroupId, Offset, TopicId, UnixMillis};
+use flumen_model::{Offset, RaftGroupId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ pub struct RetentionStatus {
 #[derive(Default)]
 pub(super) struct RetentionState {
     policy: RefCell<Rc<RetentionPolicy>>,
-    replicas: RefCell<BTreeMap<(GroupId, ReplicaId), ReplicaState>>,
+    replicas: RefCell<BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>>,
     status: RefCell<RetentionStatus>,
     /// Topics whose held records were logged, while their hold lasts.
     warned: RefCell<BTreeSet<TopicId>>,
@@ -76,7 +76,7 @@ struct ReplicaState {
 #[derive(Default)]
 struct Pass {
     status: RetentionStatus,
-    replicas: BTreeMap<(GroupId, ReplicaId), ReplicaState>,
+    replicas: BTreeMap<(RaftGroupId, ReplicaId), ReplicaState>,
     /// Per topic under a hold: the bytes held, and the retention that keeps them.
     lowered: BTreeMap<TopicId, (u64, Retention)>,
 }
@@ -133,7 +133,7 @@ impl<B: IoBackend> Shard<B> {
         for slice in self.partitions().chunks(SLICE) {
             for partition in slice {
                 self.tend_if_shared(partition);
-                let key = (partition.group(), partition.log.state().replica);
+                let key = (partition.raft_group(), partition.log.state().replica);
                 let mut state = before.remove(&key).unwrap_or_default();
                 self.retain(partition, &mut state, &mut pass).await;
                 pass.replicas.insert(key, state);
@@ -159,7 +159,7 @@ impl<B: IoBackend> Shard<B> {
         let now = policy.time.for_expiry(mono, local);
         self.count_held(partition, segments, topic, &policy, now, pass);
 
-        let retention = retention_of(topic, policy.held_defaults(partition.group()));
+        let retention = retention_of(topic, policy.held_defaults(partition.raft_group()));
         let mut to = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));
         if let Some((now, ms)) = now.zip(retention.ms) {
             let past_grace = state.appends.older_than(mono, Duration::from_millis(ms.min(policy.grace_ms)));
@@ -180,7 +180,7 @@ impl<B: IoBackend> Shard<B> {
         if let Some(to) = to.filter(|to| *to > partition.log_start())
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
-            tracing::info!(group = partition.group().0, to = to.0, "retention moves the log start");
+            tracing::info!(group = partition.raft_group().0, to = to.0, "retention moves the log start");
             self.mark(partition);
         }
     }
@@ -216,7 +216,7 @@ impl<B: IoBackend> Shard<B> {
         let local = UnixMillis(self.backend.wall_ms());
         let is_local_ahead = |time: &UnixMillis| local.0.saturating_sub(time.0) > CLOCK_SKEW_MS_MAX;
         let trusted = cluster_time.map(|time| if is_local_ahead(&time) { time } else { local });
-        let held_defaults = policy.held_defaults(partition.group());
+        let held_defaults = policy.held_defaults(partition.raft_group());
         let deletable = |defaults, now: Option<UnixMillis>| {
             let retention = retention_of(topic, defaults);
             let by_size = retention.bytes.and_then(|bytes| segments.expired_by_size(bytes));

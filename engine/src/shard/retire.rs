@@ -6,7 +6,7 @@ use super::follow::Birth;
 use crate::metadata::{Command, MetadataView, Reshape};
 use crate::partition::Partition;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, TopicId};
+use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// A partition by its group, and by the name of its files.
-type Stored = (GroupId, TopicId, PartitionNumber);
+type Stored = (RaftGroupId, TopicId, PartitionNumber);
 
 /// The order to delete a replica here, and whatever was here before it.
 pub(super) struct Retired {
@@ -26,7 +26,7 @@ pub(super) struct Retired {
 
 impl Retired {
     pub(super) fn is<B: IoBackend>(&self, partition: &Partition<B>) -> bool {
-        partition.group() == self.stored.0 && partition.log.state().replica <= self.replica
+        partition.raft_group() == self.stored.0 && partition.log.state().replica <= self.replica
     }
 }
 
@@ -34,23 +34,24 @@ impl<B: IoBackend> Shard<B> {
     /// What a view orders to be deleted here, and is not yet.
     pub(super) fn retired_in(&self, view: &MetadataView, before: &MetadataView) -> Vec<Retired> {
         let (mut discarded, partitions) = (self.discarded.borrow_mut(), self.partitions.borrow());
-        discarded.retain(|(group, id), _| {
-            view.partition(*group).is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))
+        discarded.retain(|(raft_group, id), _| {
+            view.partition(*raft_group)
+                .is_some_and(|(_, placed)| placed.retired.iter().any(|one| one.id == *id))
         });
         let mut orders = Vec::new();
         for topic in view.topics_unlike(before) {
             for placed in &topic.partitions {
                 let here = placed.retired.iter().filter(|replica| replica.place() == (self.node, self.id));
                 orders.extend(here.map(|replica| Retired {
-                    stored: (placed.group, topic.id, placed.number),
+                    stored: (placed.raft_group, topic.id, placed.number),
                     replica: replica.id,
                 }));
             }
         }
         orders.retain(|order| {
-            let group = order.stored.0;
-            !discarded.contains_key(&(group, order.replica))
-                && partitions.get(&group).is_none_or(|one| order.is(one))
+            let raft_group = order.stored.0;
+            !discarded.contains_key(&(raft_group, order.replica))
+                && partitions.get(&raft_group).is_none_or(|one| order.is(one))
         });
         orders
     }
@@ -82,19 +83,21 @@ impl<B: IoBackend> Shard<B> {
     /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
     pub(super) async fn make_way(self: &Rc<Self>, births: &[Birth]) -> Result<()> {
         let joining = births.iter().filter(|birth| birth.joins());
-        self.remove_all(&joining.map(|birth| (birth.group, birth.topic, birth.number)).collect::<Vec<_>>())
-            .await
+        self.remove_all(
+            &joining.map(|birth| (birth.raft_group, birth.topic, birth.number)).collect::<Vec<_>>(),
+        )
+        .await
     }
 
     async fn remove_all(self: &Rc<Self>, stored: &[Stored]) -> Result<()> {
-        for (group, ..) in stored {
-            let Some(old) = self.partitions.borrow().get(group).cloned() else { continue };
+        for (raft_group, ..) in stored {
+            let Some(old) = self.partitions.borrow().get(raft_group).cloned() else { continue };
             match old.damaged() {
                 Some(_) => tracing::warn!(
-                    group = group.0,
+                    group = raft_group.0,
                     "a damaged replica is deleted, and a new one is filled from the others"
                 ),
-                None => tracing::info!(group = group.0, "a replica that has moved away is deleted"),
+                None => tracing::info!(group = raft_group.0, "a replica that has moved away is deleted"),
             }
             old.has_left.set(true);
             self.let_go(
@@ -102,7 +105,7 @@ impl<B: IoBackend> Shard<B> {
                 &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
             );
             // A fill has files of its own there.
-            while self.copies.is_filling(*group) {
+            while self.copies.is_filling(*raft_group) {
                 self.backend.sleep(AGAIN / 100).await;
             }
             if let Some(segments) = old.log.segments() {

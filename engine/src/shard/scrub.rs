@@ -2,11 +2,11 @@
 //! their rot would be found when that copy is the last. What it finds is fetched back as when a reader meets it.
 
 use super::Shard;
-use crate::replicated::is_alone;
+use crate::raft_replica::is_alone;
 use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
 use flumen_model::node::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,28 +31,28 @@ impl<B: IoBackend> Shard<B> {
             (pause, since) = (every, self.backend.now());
             // Damage in the only copy would make it read-only, and nothing could be done about it.
             let replicated = self.partitions().into_iter().filter(|one| !is_alone(&one.log));
-            let mut ends: Vec<_> = replicated.map(|one| (one.group(), one.high_watermark())).collect();
+            let mut ends: Vec<_> = replicated.map(|one| (one.raft_group(), one.high_watermark())).collect();
             // Passes that are cut short leave out others each time.
             let first = self.backend.entropy() as usize % ends.len().max(1);
             ends.rotate_left(first);
             let mut bytes = 0;
-            for (group, end) in ends {
-                bytes += self.scrub(group, end).await;
+            for (raft_group, end) in ends {
+                bytes += self.scrub(raft_group, end).await;
             }
             tracing::info!(shard = self.id.0, bytes, "stored records were read and checked");
         }
     }
 
     /// Reads a partition up to an offset, and says how many bytes that were.
-    async fn scrub(self: &Rc<Self>, group: GroupId, end: Offset) -> u64 {
+    async fn scrub(self: &Rc<Self>, raft_group: RaftGroupId, end: Offset) -> u64 {
         let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
         let budget = ReadBudget::idle(FILL_PIECE_BYTES);
-        while let Ok(from) = self.partition(group).map(|partition| partition.log_start().max(next))
+        while let Ok(from) = self.partition(raft_group).map(|partition| partition.log_start().max(next))
             && from < end
             && tries < TRIES_MAX
             && !self.closing.get()
         {
-            let pause = match self.records_within(&budget, group, (from, end)).await {
+            let pause = match self.records_within(&budget, raft_group, (from, end)).await {
                 Ok(read) => {
                     let piece: u64 = read.runs.iter().map(|run| run.len() as u64).sum();
                     (next, tries, bytes) = (read.end, 0, bytes + piece);

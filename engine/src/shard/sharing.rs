@@ -9,7 +9,7 @@ use crate::shares::{Fate, Reason};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,15 +22,15 @@ const TEND_EVERY: Duration = Duration::from_millis(250);
 /// Partitions that are looked after.
 #[derive(Default)]
 pub(super) struct Tended {
-    groups: RefCell<BTreeSet<GroupId>>,
+    raft_groups: RefCell<BTreeSet<RaftGroupId>>,
     more: Notify,
     /// Records may wait for their dead letters.
     died: Notify,
 }
 
 impl Tended {
-    pub(super) fn add(&self, group: GroupId) {
-        if self.groups.borrow_mut().insert(group) {
+    pub(super) fn add(&self, raft_group: RaftGroupId) {
+        if self.raft_groups.borrow_mut().insert(raft_group) {
             self.more.notify_one();
         }
     }
@@ -91,21 +91,21 @@ impl<B: IoBackend> Shard<B> {
     /// Looks after partitions of which somebody has records, until the shard ends.
     pub(super) async fn run_sharing(&self) {
         while !self.closing.get() {
-            if self.tended.groups.borrow().is_empty() {
+            if self.tended.raft_groups.borrow().is_empty() {
                 self.tended.more.notified().await;
                 continue;
             }
             self.backend.sleep(TEND_EVERY).await;
-            let groups = self.tended.groups.borrow().clone();
-            for group in groups {
-                let partition = self.partitions.borrow().get(&group).cloned();
+            let raft_groups = self.tended.raft_groups.borrow().clone();
+            for raft_group in raft_groups {
+                let partition = self.partitions.borrow().get(&raft_group).cloned();
                 let mut is_used = false;
                 if let Some(partition) = partition {
                     partition.measure_deleted(&self.backend, self.log.budget()).await;
                     is_used = self.tend(&partition) || partition.needs_measuring();
                 }
                 if !is_used {
-                    self.tended.groups.borrow_mut().remove(&group);
+                    self.tended.raft_groups.borrow_mut().remove(&raft_group);
                 }
             }
             self.flush();
@@ -115,25 +115,25 @@ impl<B: IoBackend> Shard<B> {
     /// Whoever begins to lead looks after what the one before it has left.
     pub(super) fn tend_if_shared(&self, partition: &Partition<B>) {
         if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
-            self.tended.add(partition.group());
+            self.tended.add(partition.raft_group());
         }
     }
 
     /// Called before an append; returns whether to refuse it for lack of disk space.
     pub(super) fn prepare_append(&self, partition: &Partition<B>) -> bool {
         if partition.needs_measuring() {
-            self.tended.add(partition.group());
+            self.tended.add(partition.raft_group());
         }
-        self.is_full_for(partition.group())
+        self.is_full_for(partition.raft_group())
     }
 
     /// Whether the disk is too full for a partition's batches. A queue's dead-letter topic may use part of the remaining space:
     /// until a dead letter is written, no segment after its job can be deleted, so the disk would stay full.
-    pub(super) fn is_full_for(&self, group: GroupId) -> bool {
+    pub(super) fn is_full_for(&self, raft_group: RaftGroupId) -> bool {
         let is_dead_letter_topic = || {
             let view = self.view.borrow();
             let name = view
-                .partition(group)
+                .partition(raft_group)
                 .and_then(|(topic, _)| topic.name.as_str().strip_prefix(DEAD_LETTERS_BEFORE));
             name.and_then(|name| view.topic(name)).is_some_and(|queue| self.settings_of(queue).is_queue())
         };
@@ -170,13 +170,13 @@ impl<B: IoBackend> Shard<B> {
 
     /// Waits for the next records that need dead letters, at or after the offset that `from` returns for their partition. `None`
     /// when the shard ends.
-    pub async fn next_dead(&self, from: impl Fn(GroupId) -> Offset) -> Option<Dead<B>> {
+    pub async fn next_dead(&self, from: impl Fn(RaftGroupId) -> Offset) -> Option<Dead<B>> {
         while !self.closing.get() {
-            let groups = self.tended.groups.borrow().clone();
+            let raft_groups = self.tended.raft_groups.borrow().clone();
             let mut partitions =
-                groups.iter().filter_map(|group| self.partitions.borrow().get(group).cloned());
+                raft_groups.iter().filter_map(|raft_group| self.partitions.borrow().get(raft_group).cloned());
             if let Some(dead) =
-                partitions.find_map(|partition| self.dead_of(&partition, from(partition.group())))
+                partitions.find_map(|partition| self.dead_of(&partition, from(partition.raft_group())))
             {
                 return Some(dead);
             }

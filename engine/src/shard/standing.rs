@@ -4,10 +4,10 @@
 use super::Shard;
 use super::fill::blocks_partition;
 use crate::metadata::node_of_state_replica;
-use crate::replicated::{Replicated, Role};
+use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, NodeId, UnixMillis};
+use flumen_model::{NodeId, RaftGroupId, UnixMillis};
 use flumen_replication::{Driver, ReplicaId};
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ impl<B: IoBackend> Shard<B> {
         if let Some(control) = &self.control {
             standing.add_followers(&control.metadata);
             standing.add_followers(&control.positions);
-            let controller = self.leader_of(GroupId::METADATA);
+            let controller = self.leader_of(RaftGroupId::METADATA);
             standing.controls = Some(controller == Some(self.node));
             standing.lacks_controller = controller.is_none();
             control.with_retention_coordinator(|retention| {
@@ -72,7 +72,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The nodes that are outside the ISR of each partition led here.
-    pub async fn out_of_sync(&self) -> Vec<(GroupId, NodeId)> {
+    pub async fn out_of_sync(&self) -> Vec<(RaftGroupId, NodeId)> {
         let mut found = Vec::new();
         for some in self.partitions().chunks(SCAN_PARTITIONS) {
             for partition in some {
@@ -82,7 +82,7 @@ impl<B: IoBackend> Shard<B> {
                 // A replica that moves between two shards of one node is there twice.
                 let is_out = |node: &NodeId| !driver.caught_up().any(|id| node_of(id) == Some(*node));
                 let nodes = followers(driver).filter_map(node_of).filter(is_out);
-                found.extend(nodes.map(|node| (partition.group(), node)));
+                found.extend(nodes.map(|node| (partition.raft_group(), node)));
             }
             self.backend.yield_now().await;
         }
@@ -99,8 +99,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// The node that leads a group, as its replica here knows.
-    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.with_group(group, |replica| {
+    pub fn leader_of(&self, raft_group: RaftGroupId) -> Option<NodeId> {
+        self.with_replica(raft_group, |replica| {
             let driver = replica.driver().borrow();
             let (driver, leader) = driver.as_ref().and_then(|driver| Some((driver, driver.leader()?)))?;
             match leader == driver.id() {
@@ -112,7 +112,7 @@ impl<B: IoBackend> Shard<B> {
 }
 
 impl ShardStanding {
-    fn add<B: IoBackend>(&mut self, replica: &dyn Replicated<B>) {
+    fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         self.catching_up += usize::from(!replica.log().is_whole());
         if let Some(driver) = replica.driver().borrow().as_ref() {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
@@ -123,7 +123,7 @@ impl ShardStanding {
         self.add_followers(replica);
     }
 
-    fn add_followers<B: IoBackend>(&mut self, replica: &dyn Replicated<B>) {
+    fn add_followers<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         let driver = replica.driver().borrow();
         let Some(driver) = driver.as_ref().filter(|driver| driver.is_leader()) else { return };
         for id in followers(driver) {

@@ -1,10 +1,10 @@
 //! What a shard tells the controller of its replicas; and how one of them goes on alone when a person has given the others up.
 
 use super::Shard;
-use crate::replicated::{Replicated, Role};
+use crate::raft_replica::{RaftReplica, Role};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Survey};
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::time::Duration;
 
@@ -21,12 +21,14 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// The shard ends meanwhile.
     pub async fn survey(&self, asked: Survey) -> Result<Vec<Holding>> {
-        let state = self.state_groups().filter_map(|group| self.with_group(group, |one| self.holding(one)));
+        let state = self
+            .internal_raft_groups()
+            .filter_map(|raft_group| self.with_replica(raft_group, |one| self.holding(one)));
         let (view, mut holdings) = (self.view(), state.collect::<Vec<_>>());
         for some in self.partitions().chunks(AT_ONCE) {
             let meant = some.iter().filter(|one| match asked {
                 Survey::Moving => {
-                    view.partition(one.group()).is_some_and(|(_, placed)| placed.moving.is_some())
+                    view.partition(one.raft_group()).is_some_and(|(_, placed)| placed.moving.is_some())
                 }
                 Survey::Led => one.is_serving(),
                 Survey::All => true,
@@ -45,18 +47,20 @@ impl<B: IoBackend> Shard<B> {
         if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(holdings) }
     }
 
-    fn holding(&self, replica: &dyn Replicated<B>) -> Holding {
+    fn holding(&self, replica: &dyn RaftReplica<B>) -> Holding {
         let (log, driver) = (replica.log(), replica.driver().borrow());
-        let (group, id) = (log.group(), log.state().replica.0);
+        let (raft_group, id) = (log.raft_group(), log.state().replica.0);
         let Some(driver) = driver.as_ref() else {
-            return Holding { group, replica: id, is_damaged: true, ..Holding::default() };
+            return Holding { group: raft_group, replica: id, is_damaged: true, ..Holding::default() };
         };
-        let fence = self.ways.borrow().get(&group).and_then(|way| way.fence(driver));
+        let fence = self.ways.borrow().get(&raft_group).and_then(|way| way.fence(driver));
         Holding {
-            group,
+            group: raft_group,
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Serves(_)),
-            is_whole: log.is_whole() && !self.copies.is_writing(group) && !self.copies.is_filling(group),
+            is_whole: log.is_whole()
+                && !self.copies.is_writing(raft_group)
+                && !self.copies.is_filling(raft_group),
             applied: driver.applied_index().0,
             last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
             end: log.high_watermark(),
@@ -77,32 +81,38 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// It takes too long; it may be repeated.
-    pub async fn seize(&self, given_up: Vec<(GroupId, Vec<(Offset, Offset)>)>) -> Result<()> {
-        let mut groups: Vec<GroupId> = given_up.iter().map(|(group, _)| *group).collect();
+    pub async fn seize(&self, given_up: Vec<(RaftGroupId, Vec<(Offset, Offset)>)>) -> Result<()> {
+        let mut raft_groups: Vec<RaftGroupId> = given_up.iter().map(|(raft_group, _)| *raft_group).collect();
         let until = self.backend.now().plus(SEIZED_WITHIN);
-        groups.iter().for_each(|group| {
-            tracing::warn!(group = group.0, "a replica goes on alone by order: what only others had is lost")
+        raft_groups.iter().for_each(|raft_group| {
+            tracing::warn!(
+                group = raft_group.0,
+                "a replica goes on alone by order: what only others had is lost"
+            )
         });
         self.copies.given_up.borrow_mut().extend(given_up);
-        while !groups.is_empty() && self.backend.now() < until && !self.closing.get() {
-            groups.retain(|group| self.with_group(*group, |replica| self.seize_one(replica)) != Some(true));
+        while !raft_groups.is_empty() && self.backend.now() < until && !self.closing.get() {
+            raft_groups.retain(|raft_group| {
+                self.with_replica(*raft_group, |replica| self.seize_one(replica)) != Some(true)
+            });
             self.flush();
             self.backend.sleep(STEP_EVERY).await;
         }
-        groups.first().map_or(Ok(()), |group| {
+        raft_groups.first().map_or(Ok(()), |raft_group| {
             Err(Error::new(
                 Code::Timeout,
                 format!(
-                    "group {group} does not go on yet: look at the log of node {}, and ask again",
+                    "group {raft_group} does not go on yet: look at the log of node {}, and ask again",
                     self.node
                 ),
             ))
         })
     }
 
-    fn seize_one(&self, replica: &dyn Replicated<B>) -> bool {
+    fn seize_one(&self, replica: &dyn RaftReplica<B>) -> bool {
         let mut driver = replica.driver().borrow_mut();
-        let is_given_up = |range: &(Offset, Offset)| self.copies.next_piece(replica.log().group(), *range).1;
+        let is_given_up =
+            |range: &(Offset, Offset)| self.copies.next_piece(replica.log().raft_group(), *range).1;
         let is_sole = !replica.log().missing().first().is_some_and(is_given_up)
             && driver.as_mut().is_some_and(Driver::seize);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));

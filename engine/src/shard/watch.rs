@@ -1,7 +1,7 @@
 //! Who is there. Between each two shards one group stays awake, and its heartbeats and their answers speak for all that rest. In
 //! ticks of the shard's clock.
 
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) type Place = (NodeId, ShardId);
 pub(super) struct Watch {
     heard: RefCell<BTreeMap<Place, u64>>,
     /// The group that is led here and stays awake for the sake of all with a member there.
-    kept: RefCell<BTreeMap<Place, (GroupId, u64)>>,
+    kept: RefCell<BTreeMap<Place, (RaftGroupId, u64)>>,
 }
 
 impl Watch {
@@ -43,16 +43,16 @@ impl Watch {
     }
 
     /// A group that is led here and awake keeps the watch, unless another one does.
-    pub(super) fn keep(&self, place: Place, group: GroupId, now_ticks: u64) {
-        if !self.is_kept(place, group, now_ticks) {
-            self.kept.borrow_mut().insert(place, (group, now_ticks));
+    pub(super) fn keep(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) {
+        if !self.is_kept(place, raft_group, now_ticks) {
+            self.kept.borrow_mut().insert(place, (raft_group, now_ticks));
         }
     }
 
     /// Whether another group than this one is awake for the sake of all with a member there.
-    pub(super) fn is_kept(&self, place: Place, group: GroupId, now_ticks: u64) -> bool {
+    pub(super) fn is_kept(&self, place: Place, raft_group: RaftGroupId, now_ticks: u64) -> bool {
         let kept = self.kept.borrow().get(&place).copied();
-        kept.is_some_and(|(by, at)| by != group && now_ticks.saturating_sub(at) <= WATCH_TICKS)
+        kept.is_some_and(|(by, at)| by != raft_group && now_ticks.saturating_sub(at) <= WATCH_TICKS)
     }
 }
 
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn one_group_keeps_the_watch_until_it_is_seen_awake_no_more() {
-        let (watch, first, second) = (Watch::default(), GroupId(70), GroupId(71));
+        let (watch, first, second) = (Watch::default(), RaftGroupId(70), RaftGroupId(71));
         watch.keep(THERE, first, 100);
         watch.keep(THERE, second, 101);
         assert!(watch.is_kept(THERE, second, 101) && !watch.is_kept(THERE, first, 101), "one is enough");
@@ -82,7 +82,7 @@ mod tests {
         watch.hear(THERE, 100);
         assert!(watch.hears(THERE, 100 + SILENT_TICKS) && !watch.hears(THERE, 101 + SILENT_TICKS));
         assert!(!watch.hears((NodeId(2), ShardId(0)), 100));
-        watch.keep(THERE, GroupId(70), 100 + SILENT_TICKS);
+        watch.keep(THERE, RaftGroupId(70), 100 + SILENT_TICKS);
         assert!(!watch.is_disturbed(100 + SILENT_TICKS));
         assert!(watch.is_disturbed(101 + SILENT_TICKS) && !watch.is_disturbed(101 + SILENT_TICKS), "once");
         assert!(watch.is_disturbed(101 + SILENT_TICKS + WATCH_TICKS), "the watch is lost too");

@@ -30,11 +30,12 @@ pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Side};
 pub use reshape::{Assignment, Join, Reshape};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
-    FirstReplicas, GroupHome, Move, Partition, Place, Places, Replica, Replicas, Tombstone, Topic, Unpurged,
+    FirstReplicas, Move, Partition, PartitionRef, Place, Places, Replica, Replicas, Tombstone, Topic,
+    Unpurged,
 };
 pub use view::{Birth, MetadataView};
 
-use flumen_model::{GroupId, NodeId, ProducerId, Result, ShardId};
+use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use placement::Loads;
 use std::sync::Arc;
 use view::Tables;
@@ -78,7 +79,7 @@ pub enum Outcome {
 pub struct Metadata {
     /// The index of the last command that was applied.
     applied: u64,
-    next_group: u64,
+    next_raft_group: u64,
     next_producer: i64,
     next_replica: u64,
     loads: Loads,
@@ -134,7 +135,7 @@ impl Metadata {
 
     /// The picture for other cores. Costs one reference count; the next change copies only the pages that it meets.
     pub fn view(&self) -> MetadataView {
-        MetadataView { tables: self.tables.clone(), next_group: GroupId(self.next_group) }
+        MetadataView { tables: self.tables.clone(), next_raft_group: RaftGroupId(self.next_raft_group) }
     }
 
     /// How many partitions a node's shard holds, deleted ones included that are not purged yet.

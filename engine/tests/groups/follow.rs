@@ -18,25 +18,25 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// The metadata of a cluster, or of a node that is alone.
-struct Group(Metadata, u64);
+struct TestMetadata(Metadata, u64);
 
-impl Group {
-    fn alone() -> Group {
-        Group::born(Init::fresh(NODE, NODE, 1, 0, UnixMillis(1)))
+impl TestMetadata {
+    fn alone() -> TestMetadata {
+        TestMetadata::born(Init::fresh(NODE, NODE, 1, 0, UnixMillis(1)))
     }
 
-    fn cluster(nodes: u32) -> Group {
+    fn cluster(nodes: u32) -> TestMetadata {
         let member = |id| Member {
             id: NodeId(id),
             directory: Uuid::from_u128(id.into()),
             shards: 1,
             batch_bytes_max: 1 << 20,
         };
-        Group::born(Init::cluster(NODE, (1..=nodes).map(member).collect(), UnixMillis(1)))
+        TestMetadata::born(Init::cluster(NODE, (1..=nodes).map(member).collect(), UnixMillis(1)))
     }
 
-    fn born(init: Init) -> Group {
-        let mut group = Group(Metadata::new(), 0);
+    fn born(init: Init) -> TestMetadata {
+        let mut group = TestMetadata(Metadata::new(), 0);
         group.run(Command::Init(init));
         group
     }
@@ -78,12 +78,12 @@ async fn open(backend: &MemBackend) -> Rc<Shard<MemBackend>> {
 
 /// Old records that no default keeps, so many that they go to a file.
 async fn fill(backend: &MemBackend, shard: &Shard<MemBackend>, topic: &Topic) {
-    let partition = shard.partition(topic.partitions[0].group).unwrap();
+    let partition = shard.partition(topic.partitions[0].raft_group).unwrap();
     for _ in 0..8 {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).unwrap();
         builder.append(UnixMillis(1), None, Some(&[7; 32 << 10]), &[]).unwrap();
         let batch = BytesMut::from(&builder.finish()[..]);
-        shard.produce(partition.group(), batch, Acks::None, None).unwrap();
+        shard.produce(partition.raft_group(), batch, Acks::None, None).unwrap();
         shard.flush();
     }
     while partition.high_watermark() < Offset(8) {
@@ -98,9 +98,9 @@ fn files_of(world: &MemWorld, topic: &Topic) -> usize {
 
 #[test]
 fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes() {
-    let mut metadata = Group::cluster(1);
+    let mut metadata = TestMetadata::cluster(1);
     let gone = metadata.create("gone");
-    let mut older = Group(metadata.0.clone(), metadata.1);
+    let mut older = TestMetadata(metadata.0.clone(), metadata.1);
     let kept = metadata.create("stays");
     let world = formatted();
     let (view, topics) = (metadata.0.view(), [gone.clone(), kept.clone()]);
@@ -118,8 +118,8 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
     let view = older.0.view();
     // Another topic gets the same group, since its number was forgotten.
     let other = older.create("another");
-    let (group, topic) = (kept.partitions[0].group, kept.id);
-    assert_eq!(other.partitions[0].group, group);
+    let (raft_group, topic) = (kept.partitions[0].raft_group, kept.id);
+    assert_eq!(other.partitions[0].raft_group, raft_group);
     run(MemMachine::new(world.clone(), 2), move |backend| async move {
         let shard = open(&backend).await;
         shard.follow(view).await.unwrap();
@@ -133,7 +133,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
         shard.retain_once().await;
         shard.follow(older.0.view()).await.unwrap();
         backend.sleep(Duration::from_secs(1)).await;
-        let still = shard.partition(group).unwrap();
+        let still = shard.partition(raft_group).unwrap();
         assert_eq!((still.topic(), still.log_start(), still.high_watermark()), (topic, Offset(0), Offset(8)));
     });
     assert_eq!((files_of(&world, &kept), files_of(&world, &gone)), (files, 0));
@@ -142,20 +142,20 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
 #[test]
 fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
     run(MemMachine::new(formatted(), 1), |backend| async move {
-        let mut metadata = Group::alone();
+        let mut metadata = TestMetadata::alone();
         let older = metadata.0.view();
         let topic = metadata.create("orders");
         let shard = open(&backend).await;
         shard.follow(metadata.0.view()).await.unwrap();
         assert_eq!(shard.follow(older).await.unwrap_err().code, Code::Corrupt);
-        assert!(shard.partition(topic.partitions[0].group).is_ok(), "nothing is let go of");
+        assert!(shard.partition(topic.partitions[0].raft_group).is_ok(), "nothing is let go of");
     });
 }
 
 #[test]
 fn a_new_partition_is_waited_for_until_it_has_a_leader_or_five_seconds_are_over() {
     run(MemMachine::new(formatted(), 1), |backend| async move {
-        let mut metadata = Group::cluster(3);
+        let mut metadata = TestMetadata::cluster(3);
         let topic = metadata.create("orders");
         let shard = open(&backend).await;
         let began = backend.now();
@@ -163,7 +163,7 @@ fn a_new_partition_is_waited_for_until_it_has_a_leader_or_five_seconds_are_over(
         shard.follow(metadata.0.view()).await.unwrap();
         let took = backend.now().since(began);
         assert!((5_000..5_200).contains(&took.as_millis()), "{took:?}");
-        assert!(shard.partition(topic.partitions[0].group).is_ok());
+        assert!(shard.partition(topic.partitions[0].raft_group).is_ok());
         let began = backend.now();
         shard.follow(metadata.0.view()).await.unwrap();
         assert!(backend.now().since(began) < Duration::from_millis(10), "it is not new any more");

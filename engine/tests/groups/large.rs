@@ -78,7 +78,7 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
         let took = |since: Mono| backend.now().since(since);
         let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
         let (shard, done) = (first.clone(), is_done.clone());
-        let positions = first.log().group(flumen_model::GroupId::POSITIONS).unwrap();
+        let positions = first.log().raft_group(flumen_model::RaftGroupId::POSITIONS).unwrap();
         let checkpoints = first.log().stats().checkpoints;
         drop(backend.spawn(async move {
             shard.log().checkpoint(&positions, &*shard).await.unwrap();

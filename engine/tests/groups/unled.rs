@@ -16,11 +16,11 @@ fn old_records_stay_until_the_shard_knows_how_long_their_topic_keeps_them() {
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
         let topic = first.create_topic("kept", 1, -1, [("retention.ms", "-1")]).await.unwrap();
-        let partition = first.partition(topic.partitions[0].group).unwrap();
+        let partition = first.partition(topic.partitions[0].raft_group).unwrap();
         let mut builder = BatchBuilder::new(1024, Compression::None).unwrap();
         builder.append(UnixMillis(1), None, Some(b"old"), &[]).unwrap();
         let batch = BytesMut::from(&builder.finish()[..]);
-        first.produce(partition.group(), batch, Acks::None, None).unwrap();
+        first.produce(partition.raft_group(), batch, Acks::None, None).unwrap();
         first.flush();
         while partition.high_watermark() < Offset(1) {
             backend.sleep(Duration::from_millis(1)).await;

@@ -55,7 +55,7 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
-        let group = topic.partitions[0].group;
+        let raft_group = topic.partitions[0].raft_group;
         let away = cluster.luck.draw(|luck| luck as usize % NODES);
         cluster.wire.cut(away, true, true);
         cluster.sleep(4000, 6000).await;
@@ -77,9 +77,9 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
                 cluster.wire.shard(away).unwrap()
             }
         };
-        let log = back.log().group(group).unwrap();
+        let log = back.log().raft_group(raft_group).unwrap();
         for _ in 0..2000 {
-            let leads = back.partition(group).unwrap().is_serving();
+            let leads = back.partition(raft_group).unwrap().is_serving();
             assert!(!leads || log.is_whole(), "it leads without {:?}", log.missing());
             cluster.sleep(2, 4).await;
         }
@@ -131,11 +131,11 @@ fn what_is_deleted_meanwhile_need_not_come_and_a_log_may_start_within_a_batch() 
         cluster.sleep(0, 400).await;
         let then = first + cluster.luck.draw(|luck| luck % (50 * records));
         cluster.trim(&topic, Offset(then)).await;
-        let group = topic.partitions[0].group;
-        let log = cluster.equal_log(group).await;
+        let raft_group = topic.partitions[0].raft_group;
+        let log = cluster.equal_log(raft_group).await;
         assert!(!log.is_empty());
         for shard in cluster.wire.shards() {
-            assert_eq!(shard.log().group(group).unwrap().log_start(), Offset(then));
+            assert_eq!(shard.log().raft_group(raft_group).unwrap().log_start(), Offset(then));
         }
     });
 }

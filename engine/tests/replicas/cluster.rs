@@ -11,7 +11,7 @@ use flumen_io::mem::{MemBackend, MemCluster};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::node::topic::{TopicName, TopicSettings};
-use flumen_model::{Code, GroupId, Offset, ProducerId, UnixMillis};
+use flumen_model::{Code, Offset, ProducerId, RaftGroupId, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -124,10 +124,10 @@ impl Cluster {
 
     /// Who serves a partition beside somebody who may still think that he does.
     pub async fn leader_but(&self, topic: &Topic, partition: usize, other: usize) -> usize {
-        let group = topic.partitions[partition].group;
+        let raft_group = topic.partitions[partition].raft_group;
         loop {
             let serves =
-                |shard: &Rc<Shard<MemBackend>>| shard.partition(group).is_ok_and(|one| one.is_serving());
+                |shard: &Rc<Shard<MemBackend>>| shard.partition(raft_group).is_ok_and(|one| one.is_serving());
             let there = |number: &usize| self.wire.shard(*number).is_some_and(|shard| serves(&shard));
             if let Some(number) = (0..NODES).find(|number| *number != other && there(number)) {
                 return number;
@@ -157,7 +157,7 @@ impl Cluster {
 
     /// The same with a key of so many bytes.
     pub async fn append_large(&self, topic: &Topic, node: usize, key_bytes: usize) -> Result<(), Code> {
-        let producer = self.producer(topic.partitions[0].group, 99, key_bytes);
+        let producer = self.producer(topic.partitions[0].raft_group, 99, key_bytes);
         producer.append(node, self.appended.get()).await?;
         self.appended.set(self.appended.get() + 1);
         Ok(())
@@ -170,7 +170,7 @@ impl Cluster {
             builder.append(UnixMillis(1), Some(&vec![b'k'; key_bytes]), None, &[]).unwrap();
         }
         let batch = builder.finish();
-        let producer = self.producer(topic.partitions[0].group, 0, 0);
+        let producer = self.producer(topic.partitions[0].raft_group, 0, 0);
         while producer.put(self.leader(topic, 0).await, BytesMut::from(&batch[..])).await.is_err() {
             self.backend().sleep(Duration::from_millis(5)).await;
         }
@@ -180,7 +180,7 @@ impl Cluster {
     pub async fn trim(&self, topic: &Topic, before: Offset) {
         loop {
             let shard = self.wire.shard(self.leader(topic, 0).await).unwrap();
-            if shard.trim(topic.partitions[0].group, before).await.is_ok() {
+            if shard.trim(topic.partitions[0].raft_group, before).await.is_ok() {
                 return;
             }
             self.backend().sleep(Duration::from_millis(5)).await;
@@ -189,7 +189,7 @@ impl Cluster {
 
     /// Reads a topic's first partition on any node that lets it, and shows how far it is.
     pub fn read_at_the_end(&self, topic: &Topic) -> Rc<Cell<Offset>> {
-        let (group, wire, luck) = (topic.partitions[0].group, self.wire.clone(), self.luck.clone());
+        let (raft_group, wire, luck) = (topic.partitions[0].raft_group, self.wire.clone(), self.luck.clone());
         let next = Rc::new(Cell::new(Offset(0)));
         let reached = next.clone();
         drop(self.backend().spawn(async move {
@@ -197,7 +197,7 @@ impl Cluster {
             while Rc::strong_count(&reached) > 1 {
                 let node = luck.draw(|luck| luck as usize % NODES);
                 let Some(shard) = wire.shard(node) else { continue };
-                let read = match shard.partition(group) {
+                let read = match shard.partition(raft_group) {
                     Ok(partition) => shard.read(&partition, reached.get(), 1 << 20).await,
                     Err(error) => Err(error),
                 };
@@ -216,9 +216,9 @@ impl Cluster {
         next
     }
 
-    pub fn producer(&self, group: GroupId, number: i64, key_bytes: usize) -> Producer {
+    pub fn producer(&self, raft_group: RaftGroupId, number: i64, key_bytes: usize) -> Producer {
         let (luck, wire) = (self.luck.clone(), self.wire.clone());
-        Producer { group, producer: ProducerId(number), luck, wire, shall_end: Rc::default(), key_bytes }
+        Producer { raft_group, producer: ProducerId(number), luck, wire, shall_end: Rc::default(), key_bytes }
     }
 
     /// Lets producers write to each partition until they shall finish.
@@ -232,7 +232,7 @@ impl Cluster {
         let mut running = Vec::new();
         for partition in &topic.partitions {
             for number in 0..producers {
-                let producer = self.producer(partition.group, number, key_bytes);
+                let producer = self.producer(partition.raft_group, number, key_bytes);
                 let producer = Producer { shall_end: shall_end.clone(), ..producer };
                 let done = Rc::new(RefCell::new(None));
                 let slot = done.clone();
@@ -249,43 +249,45 @@ impl Cluster {
     /// Once all is well the logs are equal, and hold what was acked.
     pub async fn judge(&self, topic: &Topic, written: &[Written]) {
         for partition in &topic.partitions {
-            let group = partition.group;
-            let log = self.equal_log(group).await;
-            let of_group: Vec<&Written> = written.iter().filter(|one| one.group == group).collect();
-            judge::check(&log, &of_group);
+            let raft_group = partition.raft_group;
+            let log = self.equal_log(raft_group).await;
+            let of_partition: Vec<&Written> =
+                written.iter().filter(|one| one.raft_group == raft_group).collect();
+            judge::check(&log, &of_partition);
         }
     }
 
     /// The log of a group, once it is the same everywhere.
-    pub async fn equal_log(&self, group: GroupId) -> Vec<u8> {
+    pub async fn equal_log(&self, raft_group: RaftGroupId) -> Vec<u8> {
         self.wire.calm();
         self.wire.heal();
-        self.wait_equal(group).await;
+        self.wait_equal(raft_group).await;
         let shards = self.wire.shards();
         assert_eq!(shards.len(), NODES, "all nodes are there");
-        let log = judge::log_of(&shards[0], group).await;
+        let log = judge::log_of(&shards[0], raft_group).await;
         for shard in &shards[1..] {
-            assert!(judge::log_of(shard, group).await == log, "the logs of group {group} differ");
+            assert!(judge::log_of(shard, raft_group).await == log, "the logs of group {raft_group} differ");
         }
         log
     }
 
-    async fn wait_equal(&self, group: GroupId) {
+    async fn wait_equal(&self, raft_group: RaftGroupId) {
         let until = self.now().plus(HEALED_WITHIN);
         loop {
             let shards = self.wire.shards();
-            let logs = shards.iter().filter_map(|shard| shard.log().group(group));
+            let logs = shards.iter().filter_map(|shard| shard.log().raft_group(raft_group));
             let ends: Vec<_> =
                 logs.map(|log| ((log.log_start(), log.high_watermark()), log.missing())).collect();
-            let leads = shards.iter().any(|shard| shard.partition(group).is_ok_and(|one| one.is_serving()));
+            let leads =
+                shards.iter().any(|shard| shard.partition(raft_group).is_ok_and(|one| one.is_serving()));
             let is_whole = |end: &((Offset, Offset), Vec<_>)| end.0 == ends[0].0 && end.1.is_empty();
             if leads && ends.len() == NODES && ends.iter().all(is_whole) {
                 return;
             }
-            let drivers = || shards.iter().map(|shard| shard.driver_in_words(group));
+            let drivers = || shards.iter().map(|shard| shard.driver_in_words(raft_group));
             assert!(
                 self.now() < until,
-                "group {group} does not heal: {ends:?} {:?}",
+                "group {raft_group} does not heal: {ends:?} {:?}",
                 drivers().collect::<Vec<_>>()
             );
             self.backend().sleep(Duration::from_millis(10)).await;

@@ -6,13 +6,13 @@ use flumen_engine::Shard;
 use flumen_io::mem::MemBackend;
 use flumen_model::batch::Batches;
 use flumen_model::records::Records;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The whole log of a group on one node, byte for byte.
-pub async fn log_of(shard: &Rc<Shard<MemBackend>>, group: GroupId) -> Vec<u8> {
-    let log = shard.log().group(group).unwrap();
+pub async fn log_of(shard: &Rc<Shard<MemBackend>>, raft_group: RaftGroupId) -> Vec<u8> {
+    let log = shard.log().raft_group(raft_group).unwrap();
     let (segments, end) = (log.segments().unwrap(), log.high_watermark());
     let (mut bytes, mut next) = (Vec::new(), log.log_start());
     while next < end {

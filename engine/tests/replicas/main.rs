@@ -147,7 +147,7 @@ fn a_new_leader_sends_no_producer_away() {
         cluster.wire.cut(leader, true, true);
         for next in (0..NODES).cycle().filter(|next| *next != leader) {
             let shard = cluster.wire.shard(next).unwrap();
-            shard.wait_to_produce(topic.partitions[0].group, 100).await;
+            shard.wait_to_produce(topic.partitions[0].raft_group, 100).await;
             match cluster.append(&topic, next).await {
                 Ok(()) => break,
                 Err(code) => assert_ne!(code, Code::NotReady),
@@ -183,11 +183,11 @@ fn a_leader_that_comes_back_takes_anew_what_was_cut_off() {
         assert_eq!(cluster.append(&topic, first).await, Err(Code::Timeout), "the outcome is unknown");
         cluster.leader_but(&topic, 0, first).await;
         cluster.wire.heal();
-        cluster.equal_log(topic.partitions[0].group).await;
+        cluster.equal_log(topic.partitions[0].raft_group).await;
         cluster.have_lead(&topic, first).await;
         // Its producer sends the same batch again.
         assert_eq!(cluster.append(&topic, first).await, Ok(()));
-        let log = cluster.equal_log(topic.partitions[0].group).await;
+        let log = cluster.equal_log(topic.partitions[0].raft_group).await;
         assert_eq!(Batches::new(&log).count(), 2, "it was acked and is not there");
     });
 }

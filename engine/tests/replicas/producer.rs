@@ -7,7 +7,7 @@ use flumen_engine::{Ack, AckSink, Acks, Appended};
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
-use flumen_model::{Code, GroupId, Offset, ProducerId, Result, UnixMillis};
+use flumen_model::{Code, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What a producer knows in the end.
 pub struct Written {
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     pub producer: ProducerId,
     /// The offset of each record, where an ack told it.
     pub acked: Vec<Option<Offset>>,
@@ -41,7 +41,7 @@ impl AckSink for Answers {
 }
 
 pub struct Producer {
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     pub producer: ProducerId,
     pub luck: Luck,
     pub wire: Rc<Wire>,
@@ -68,7 +68,7 @@ impl Producer {
             }
             backend.sleep(Duration::from_micros(self.luck.draw(|luck| luck % 400_000))).await;
         }
-        Written { group: self.group, producer: self.producer, acked }
+        Written { raft_group: self.raft_group, producer: self.producer, acked }
     }
 
     /// Sends some records to one node, each in a batch of its own. What is not acked is `None`.
@@ -79,7 +79,7 @@ impl Producer {
         *answers.results.borrow_mut() = vec![None; records.len()];
         for (slot, number) in records.enumerate() {
             let ack = Ack { sink: answers.clone(), slot: slot as u64 };
-            if let Err(error) = shard.produce(self.group, self.batch(number), Acks::Quorum, Some(ack)) {
+            if let Err(error) = shard.produce(self.raft_group, self.batch(number), Acks::Quorum, Some(ack)) {
                 let passing =
                     [Code::NotLeader, Code::NotReady, Code::Busy, Code::UnknownTopic, Code::DiskFull];
                 assert!(passing.contains(&error.code) || error.code == Code::DuplicateSequence, "{error:?}");
@@ -120,7 +120,7 @@ impl Producer {
         *answers.results.borrow_mut() = vec![None];
         let ack = Ack { sink: answers.clone(), slot: 0 };
         let shard = self.wire.shard(node).unwrap();
-        shard.produce(self.group, batch, Acks::Quorum, Some(ack)).map_err(|error| error.code)?;
+        shard.produce(self.raft_group, batch, Acks::Quorum, Some(ack)).map_err(|error| error.code)?;
         shard.flush();
         loop {
             if let Some(result) = answers.results.borrow_mut()[0].take() {

@@ -22,12 +22,12 @@ fn a_follower_with_a_full_disk_neither_grows_nor_counts_and_catches_up_when_it_h
         disk.set_free_space(Some(1 << 20));
         cluster.sleep(2000, 2001).await;
         let shard = cluster.wire.shard(full).unwrap();
-        let log = shard.log().group(topic.partitions[0].group).unwrap();
+        let log = shard.log().raft_group(topic.partitions[0].raft_group).unwrap();
         let (end, files) = (log.high_watermark(), shard.log().journal().live_files());
         let producers = cluster.produce_large(&topic, 3, 5_000);
         assert_eq!(cluster.append(&strict, leader).await, Err(Code::Timeout), "two disks are not three");
         cluster.sleep(5000, 5001).await;
-        let next = cluster.producer(strict.partitions[0].group, 98, 0);
+        let next = cluster.producer(strict.partitions[0].raft_group, 98, 0);
         assert_eq!(next.append(leader, 0).await, Err(Code::NotEnoughReplicas), "it does not count");
         assert_eq!(log.segments().unwrap().stored_bytes(), 0);
         assert!(
@@ -51,7 +51,7 @@ fn a_group_without_a_quorum_does_not_hold_the_journal_of_the_others() {
             cluster.append_many(&quiet, 1, 100).await;
         }
         // The last is acked, and the followers do not know that yet.
-        cluster.wire.silence(Some(quiet.partitions[0].group));
+        cluster.wire.silence(Some(quiet.partitions[0].raft_group));
         let flood = cluster.produce_large(&busy, 3, 100_000);
         let freed = |node: usize| cluster.wire.shard(node).unwrap().log().stats().files_freed;
         let began = cluster.now();
@@ -68,7 +68,7 @@ fn a_group_without_a_quorum_does_not_hold_the_journal_of_the_others() {
             cluster.boot(node);
             cluster.until_there(node).await;
         }
-        let log = cluster.equal_log(quiet.partitions[0].group).await;
+        let log = cluster.equal_log(quiet.partitions[0].raft_group).await;
         assert!(Batches::new(&log).count() >= 3, "what was acked is lost");
         let written = flood.finish().await;
         cluster.judge(&busy, &written).await;
@@ -98,7 +98,7 @@ fn a_leader_whose_every_write_is_slow_hands_over_and_one_that_stumbles_once_does
         let producers = cluster.produce(&topic, 2);
         let leader = cluster.leader(&topic, 0).await;
         let (disk, shard) = (cluster.nodes[leader].machine.world(), cluster.wire.shard(leader).unwrap());
-        let partition = shard.partition(topic.partitions[0].group).unwrap();
+        let partition = shard.partition(topic.partitions[0].raft_group).unwrap();
         disk.hang_disk(Duration::from_secs(1));
         cluster.sleep(6_000, 6_001).await;
         assert!(partition.is_serving());

@@ -6,7 +6,7 @@ use flumen_engine::metadata::Topic;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_io::mem::MemBackend;
-use flumen_log::GroupLog;
+use flumen_log::RaftGroupLog;
 use flumen_model::Offset;
 use flumen_model::batch::Batches;
 use std::rc::Rc;
@@ -24,12 +24,12 @@ async fn stored(cluster: &Cluster) -> Arc<Topic> {
         cluster.append_many(&topic, 3, 20_000).await;
     }
     // One that was away for long may have to be filled.
-    cluster.equal_log(topic.partitions[0].group).await;
+    cluster.equal_log(topic.partitions[0].raft_group).await;
     topic
 }
 
-fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<GroupLog<MemBackend>> {
-    cluster.wire.shard(node).unwrap().log().group(topic.partitions[0].group).unwrap()
+fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<RaftGroupLog<MemBackend>> {
+    cluster.wire.shard(node).unwrap().log().raft_group(topic.partitions[0].raft_group).unwrap()
 }
 
 /// Flips bits of what a node has stored, and has it forget what is in memory.
@@ -49,10 +49,10 @@ async fn rot(cluster: &Cluster, topic: &Topic, node: usize) {
 
 /// Reads everything from the start, from whoever gives it.
 async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
-    let (group, mut next) = (topic.partitions[0].group, Offset(0));
+    let (raft_group, mut next) = (topic.partitions[0].raft_group, Offset(0));
     while next < end {
         for shard in cluster.wire.shards() {
-            let Ok(partition) = shard.partition(group) else { continue };
+            let Ok(partition) = shard.partition(raft_group) else { continue };
             let runs = shard.read(&partition, next, 100_000).await.unwrap_or_default();
             let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
             next = last.unwrap_or(next);
@@ -88,7 +88,7 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
             read_all(&cluster, &topic, end).await;
             is_mended(&cluster, &topic, leader).await;
         }
-        let log = cluster.equal_log(topic.partitions[0].group).await;
+        let log = cluster.equal_log(topic.partitions[0].raft_group).await;
         assert_eq!(Batches::new(&log).count(), 40);
     });
 }
@@ -97,7 +97,7 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
 fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
-        let (group, damaged) = (topic.partitions[0].group, cluster.leader(&topic, 0).await);
+        let (raft_group, damaged) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
         let end = log_on(&cluster, &topic, damaged).high_watermark();
         cluster.wire.hold_records(true);
         rot(&cluster, &topic, damaged).await;
@@ -113,8 +113,11 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         let third = (0..NODES).find(|node| ![next, damaged].contains(node)).unwrap();
         let third = cluster.wire.shard(third).unwrap();
         let began = cluster.now();
-        while !third.partition(group).unwrap().is_serving() {
-            assert!(!shard.partition(group).unwrap().is_serving(), "it leads, and cannot give all records");
+        while !third.partition(raft_group).unwrap().is_serving() {
+            assert!(
+                !shard.partition(raft_group).unwrap().is_serving(),
+                "it leads, and cannot give all records"
+            );
             assert!(cluster.now().since(began) < Duration::from_secs(4), "nobody leads");
             cluster.sleep(1, 2).await;
         }
@@ -149,6 +152,6 @@ fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
         let shard = cluster.wire.shard(node).unwrap();
         drop(shard.backend().spawn(shard.clone().run_scrubber()));
         cluster.sleep(8_000, 8_001).await;
-        assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].group).await).count(), 40);
+        assert_eq!(Batches::new(&cluster.equal_log(topic.partitions[0].raft_group).await).count(), 40);
     });
 }

@@ -6,7 +6,7 @@ use flumen_engine::metadata::{AlterTopic, Command};
 use flumen_engine::positions::{self, Bounds, Commit, Entry, SubscriptionName};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{GroupId, Offset, PartitionNumber, UnixMillis};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, UnixMillis};
 use std::time::Duration;
 
 /// More commands of a group than anybody keeps in memory.
@@ -92,10 +92,10 @@ fn metadata_and_positions_come_whole_to_a_node_that_missed_them() {
 fn a_topic_that_is_deleted_before_it_has_a_leader_holds_up_no_newer_news() {
     some(10, |cluster| async move {
         let first = cluster.create_topic("first", 1).await;
-        let next = GroupId(first.partitions[0].group.0 + 1);
+        let next = RaftGroupId(first.partitions[0].raft_group.0 + 1);
         cluster.wire.silence(Some(next));
         let doomed = cluster.create_topic("doomed", 1).await;
-        assert_eq!(doomed.partitions[0].group, next);
+        assert_eq!(doomed.partitions[0].raft_group, next);
         cluster.sleep(50, 200).await;
         cluster.command(|_| Command::DeleteTopic { topic: doomed.id }).await;
         cluster.create_topic("last", 1).await;

@@ -19,7 +19,8 @@ fn whoever_has_waited_longest_is_told_first() {
     some(1, |cluster| async move {
         let topic = cluster.create_topic("jobs", 1).await;
         let leader = cluster.wire.shard(cluster.leader(&topic, 0).await).unwrap();
-        let (partition, told) = (leader.partition(topic.partitions[0].group).unwrap(), Rc::<Told>::default());
+        let (partition, told) =
+            (leader.partition(topic.partitions[0].raft_group).unwrap(), Rc::<Told>::default());
         let [served, _second, _third] = [1, 2, 3].map(|key| partition.watch(told.clone(), key));
         partition.unwatch(served);
         let _again = partition.watch(told.clone(), 1);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use flumen_engine::{Answer, Peers, Records, Shard, Sources};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::Message;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -38,7 +38,7 @@ pub struct Wire {
     ends: Vec<End>,
     is_calm: Cell<bool>,
     /// A group whose replicas do not hear each other.
-    silent: Cell<Option<GroupId>>,
+    silent: Cell<Option<RaftGroupId>>,
     /// Nobody gives records to others.
     is_stingy: Cell<bool>,
     sent: Cell<u64>,
@@ -93,8 +93,8 @@ impl Wire {
     }
 
     /// From now on the replicas of one group do not hear each other.
-    pub fn silence(&self, group: Option<GroupId>) {
-        self.silent.set(group);
+    pub fn silence(&self, raft_group: Option<RaftGroupId>) {
+        self.silent.set(raft_group);
     }
 
     /// How many messages the replicas have sent.
@@ -138,16 +138,16 @@ struct Port {
 }
 
 impl Peers for Port {
-    fn send(&self, (node, shard): (NodeId, ShardId), group: GroupId, message: Message) {
+    fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
         assert_eq!(shard, ShardId(0), "each node has one shard here");
         let (wire, from, to) = (self.wire.clone(), self.from, node.0 as usize - 1);
         wire.sent.set(wire.sent.get() + 1);
-        if wire.silent.get() == Some(group) {
+        if wire.silent.get() == Some(raft_group) {
             return;
         }
         drop(self.wire.luck.0.spawn(async move {
             if let Some(shard) = wire.carry(from, to).await {
-                shard.hear(group, message);
+                shard.hear(raft_group, message);
                 shard.flush();
             }
         }));
@@ -172,21 +172,21 @@ impl Port {
 }
 
 impl Sources for Port {
-    fn image(&self, (node, _): (NodeId, ShardId), group: GroupId) -> Answer<Bytes> {
-        self.ask(node, move |shard| async move { shard.image(group).await })
+    fn image(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
+        self.ask(node, move |shard| async move { shard.image(raft_group).await })
     }
 
     fn records(
         &self,
         (node, _): (NodeId, ShardId),
-        group: GroupId,
+        raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> Answer<Records> {
         let is_stingy = self.wire.is_stingy.get();
         self.ask(node, move |shard| async move {
             match is_stingy {
                 true => Err(Error::new(Code::NotReady, "not now")),
-                false => shard.records(group, range).await,
+                false => shard.records(raft_group, range).await,
             }
         })
     }

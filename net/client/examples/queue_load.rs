@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use flumen_client::blocking::RawConnection;
 use flumen_client::model::batch::{BatchBuilder, Compression};
-use flumen_client::model::{GroupId, Offset, Result, ShardId, UnixMillis};
+use flumen_client::model::{Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, Worker, WorkerSettings};
 use flumen_wire::{
     Acks, CreateTopicRequest, CreditRequest, MetadataRequest, SettleRequest, Settlement, SubscribeRequest,
@@ -83,7 +83,7 @@ async fn work(mut worker: Worker, room: Arc<Semaphore>, settled: Arc<AtomicUsize
 
 /// A new topic of one partition, with a connection to write and one to read.
 struct Lane {
-    group: GroupId,
+    group: RaftGroupId,
     batch: Bytes,
     next: Offset,
     writer: RawConnection,

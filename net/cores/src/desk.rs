@@ -25,7 +25,7 @@ use flumen_engine::{Partition, Shard};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
 use flumen_model::cluster::Progress;
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use gaps::Gaps;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ impl<B: IoBackend> Desk<B> {
             let (mut next, mut bytes) = (Some(first), 0);
             while let Some(append) = next {
                 bytes += append.bytes();
-                self.shard.wait_to_produce(append.group(), append.bytes()).await;
+                self.shard.wait_to_produce(append.raft_group(), append.bytes()).await;
                 append.propose(&self.shard, &mut gaps);
                 next = if bytes < TURN_BYTES_MAX { self.appends.try_pop() } else { None };
             }
@@ -98,18 +98,22 @@ impl<B: IoBackend> Desk<B> {
     }
 
     /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).
-    fn partition(&self, group: GroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<B>>> {
+    fn partition(&self, raft_group: RaftGroupId, leader_epoch: Option<u32>) -> Result<Rc<Partition<B>>> {
         self.shard.notice_pause();
-        let partition = self.shard.partition(group)?;
+        let partition = self.shard.partition(raft_group)?;
         let ours = partition.leader_epoch().0;
         match leader_epoch {
             Some(known) if known < ours => Err(Error::new(
                 Code::FencedEpoch,
-                format!("the leader of group {group} has epoch {ours}, not {known}: refresh the metadata"),
+                format!(
+                    "the leader of group {raft_group} has epoch {ours}, not {known}: refresh the metadata"
+                ),
             )),
             Some(known) if known > ours => Err(Error::new(
                 Code::UnknownEpoch,
-                format!("the leader of group {group} has no epoch {known} yet: try again after a moment"),
+                format!(
+                    "the leader of group {raft_group} has no epoch {known} yet: try again after a moment"
+                ),
             )),
             _ => Ok(partition),
         }

@@ -39,10 +39,13 @@ impl<B: IoBackend> Router<B> {
             // Who does not answer is not known to lead anything.
             let said = self.ask_at(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
             let now = BTreeSet::from_iter(said.partitions);
-            let gone =
-                known.difference(&now).map(|&(group, ..)| Leadership { group, leader: None, epoch: 0 });
-            let new = now.difference(&known).map(|&(group, shard, epoch)| Leadership {
-                group,
+            let gone = known.difference(&now).map(|&(raft_group, ..)| Leadership {
+                raft_group,
+                leader: None,
+                epoch: 0,
+            });
+            let new = now.difference(&known).map(|&(raft_group, shard, epoch)| Leadership {
+                raft_group,
                 leader: Some((node, shard)),
                 epoch,
             });

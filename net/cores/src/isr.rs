@@ -7,7 +7,7 @@ use crate::router::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
-use flumen_model::{GroupId, NodeId, Result, ShardId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Replicas, by Raft group and node.
-pub(crate) type Replicas = BTreeSet<(GroupId, NodeId)>;
+pub(crate) type Replicas = BTreeSet<(RaftGroupId, NodeId)>;
 
 /// A request for the replicas that leaders consider out of sync.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub struct OutOfSyncReport {
     /// The version of a node's report, from 1; 0 for a shard's.
     pub version: u64,
     /// The replicas, by Raft group and node.
-    pub replicas: Vec<(GroupId, NodeId)>,
+    pub replicas: Vec<(RaftGroupId, NodeId)>,
 }
 
 /// The latest report of every node, this one included. Used on the first core only.
@@ -136,7 +136,7 @@ mod tests {
     fn a_replica_leaves_and_rejoins_the_isr_only_when_two_scans_agree() {
         let (mut reported, mut previous) = (Replicas::new(), Replicas::new());
         let seen = [true, false, true, true, false, true, false, false].map(|is_out| {
-            let current = Replicas::from_iter(is_out.then_some((GroupId(17), NodeId(2))));
+            let current = Replicas::from_iter(is_out.then_some((RaftGroupId(17), NodeId(2))));
             reported = debounce(&reported, &previous, &current);
             previous = current;
             !reported.is_empty()

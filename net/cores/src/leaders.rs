@@ -2,10 +2,10 @@
 //! leads, and all cores keep that. Reading it costs a look into a table.
 
 use flumen_engine::Leadership;
-use flumen_engine::table::GroupTable;
+use flumen_engine::table::RaftGroupTable;
 use flumen_io::Mono;
 use flumen_io::local::Notify;
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 use smallvec::SmallVec;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,15 +36,15 @@ struct Leaderless {
 /// The leaders of all groups that this node has heard of.
 #[derive(Default)]
 pub struct Leaders {
-    known: RefCell<GroupTable<Said>>,
+    known: RefCell<RaftGroupTable<Said>>,
     /// The partitions that this node leads, with their epochs; and how often that has changed.
-    own: RefCell<BTreeMap<(GroupId, ShardId), u32>>,
+    own: RefCell<BTreeMap<(RaftGroupId, ShardId), u32>>,
     own_changes: Cell<u64>,
-    leaderless: RefCell<BTreeMap<GroupId, Leaderless>>,
+    leaderless: RefCell<BTreeMap<RaftGroupId, Leaderless>>,
     /// How many Raft groups each node leads.
     led_counts: RefCell<BTreeMap<NodeId, usize>>,
     /// The replicas that their leaders report as out of sync.
-    out_of_sync: RefCell<BTreeSet<(GroupId, NodeId)>>,
+    out_of_sync: RefCell<BTreeSet<(RaftGroupId, NodeId)>>,
     /// Set in a cluster only.
     clock: OnceCell<Box<dyn Fn() -> Mono>>,
     changed: Notify,
@@ -52,19 +52,19 @@ pub struct Leaders {
 
 impl Leaders {
     /// Who leads a group, by the newest word; `None` of one that this node has not heard of.
-    pub fn of(&self, group: GroupId) -> Option<Leadership> {
-        newest(self.known.borrow().get(&group)?)
+    pub fn of(&self, raft_group: RaftGroupId) -> Option<Leadership> {
+        newest(self.known.borrow().get(&raft_group)?)
     }
 
     /// Whether this node has known no leader of a Raft group for longer than an election takes. Other nodes may know one.
-    pub fn is_unreachable(&self, group: GroupId) -> bool {
-        let leaderless = self.leaderless.borrow().get(&group).copied();
+    pub fn is_unreachable(&self, raft_group: RaftGroupId) -> bool {
+        let leaderless = self.leaderless.borrow().get(&raft_group).copied();
         leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_MOST)
     }
 
     /// The node that last led a Raft group that has no known leader now.
-    pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
-        self.leaderless.borrow().get(&group)?.last_leader
+    pub fn last_leader(&self, raft_group: RaftGroupId) -> Option<NodeId> {
+        self.leaderless.borrow().get(&raft_group)?.last_leader
     }
 
     /// Whether a node is known to lead any Raft group.
@@ -73,12 +73,12 @@ impl Leaders {
     }
 
     /// Whether a node's replica is in the ISR, by its leader's last report.
-    pub fn is_in_sync(&self, group: GroupId, node: NodeId) -> bool {
-        !self.out_of_sync.borrow().contains(&(group, node))
+    pub fn is_in_sync(&self, raft_group: RaftGroupId, node: NodeId) -> bool {
+        !self.out_of_sync.borrow().contains(&(raft_group, node))
     }
 
     /// Replaces the set of out-of-sync replicas.
-    pub fn set_out_of_sync(&self, replicas: BTreeSet<(GroupId, NodeId)>) {
+    pub fn set_out_of_sync(&self, replicas: BTreeSet<(RaftGroupId, NodeId)>) {
         *self.out_of_sync.borrow_mut() = replicas;
     }
 
@@ -97,33 +97,36 @@ impl Leaders {
         self.own_changes.get() + 1
     }
 
-    pub(crate) fn own(&self) -> Vec<(GroupId, ShardId, u32)> {
-        self.own.borrow().iter().map(|(&(group, shard), &epoch)| (group, shard, epoch)).collect()
+    pub(crate) fn own(&self) -> Vec<(RaftGroupId, ShardId, u32)> {
+        self.own.borrow().iter().map(|(&(raft_group, shard), &epoch)| (raft_group, shard, epoch)).collect()
     }
 
     /// Takes a witness's word in the place of his last one; `me` is this node.
     pub(crate) fn learn(&self, me: NodeId, witness: Witness, news: &[Leadership]) {
         let mut known = self.known.borrow_mut();
         for one in news {
-            let said = known.entry(one.group).or_default();
+            let said = known.entry(one.raft_group).or_default();
             let before = newest(said);
             said.retain(|(other, _)| *other != witness);
             said.extend((one.epoch > 0).then_some((witness, *one)));
-            self.note_change(one.group, before, newest(said));
+            self.note_change(one.raft_group, before, newest(said));
             if said.is_empty() {
-                known.remove(&one.group);
+                known.remove(&one.raft_group);
             }
-            if let (Witness::Shard(shard), false) = (witness, one.group.is_state()) {
-                self.note_own((one.group, shard), (one.leader == Some((me, shard))).then_some(one.epoch));
+            if let (Witness::Shard(shard), false) = (witness, one.raft_group.is_state()) {
+                self.note_own(
+                    (one.raft_group, shard),
+                    (one.leader == Some((me, shard))).then_some(one.epoch),
+                );
             }
         }
         drop(known);
         self.changed.notify_all();
     }
 
-    fn note_change(&self, group: GroupId, before: Option<Leadership>, after: Option<Leadership>) {
+    fn note_change(&self, raft_group: RaftGroupId, before: Option<Leadership>, after: Option<Leadership>) {
         let Some(now) = self.clock.get() else { return };
-        let was_isolated = group == GroupId::METADATA && self.is_unreachable(group);
+        let was_isolated = raft_group == RaftGroupId::METADATA && self.is_unreachable(raft_group);
         let node_of = |known: Option<Leadership>| Some(known?.leader?.0);
         let (mut counts, mut leaderless) = (self.led_counts.borrow_mut(), self.leaderless.borrow_mut());
         if let Some(node) = node_of(before) {
@@ -133,9 +136,9 @@ impl Leaders {
             *counts.entry(node).or_default() += 1;
         }
         if after.is_some_and(|known| known.leader.is_none()) {
-            leaderless.entry(group).or_insert(Leaderless { since: now(), last_leader: node_of(before) });
+            leaderless.entry(raft_group).or_insert(Leaderless { since: now(), last_leader: node_of(before) });
         } else {
-            leaderless.remove(&group);
+            leaderless.remove(&raft_group);
             if was_isolated {
                 // The other Raft groups could not elect a leader before now either.
                 leaderless.values_mut().for_each(|one| one.since = now());
@@ -143,7 +146,7 @@ impl Leaders {
         }
     }
 
-    fn note_own(&self, replica: (GroupId, ShardId), epoch: Option<u32>) {
+    fn note_own(&self, replica: (RaftGroupId, ShardId), epoch: Option<u32>) {
         let mut own = self.own.borrow_mut();
         let before = match epoch {
             Some(epoch) => own.insert(replica, epoch),

@@ -5,7 +5,7 @@ use flumen_engine::metadata::{Node, Place};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::cluster::{Holding, Survey, Target};
-use flumen_model::{GroupId, NodeId, Offset, ShardId};
+use flumen_model::{NodeId, Offset, RaftGroupId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,15 +15,15 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Has partitions lie there, their leaders first; none takes a move back. Answered for each, when the cluster has taken note.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Reassign(pub Vec<(GroupId, Vec<Target>)>);
+pub struct Reassign(pub Vec<(RaftGroupId, Vec<Target>)>);
 
 /// Has partitions that are led on the shard be led by their first replicas. Answered when that is so, or took too long.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Elect(pub Vec<GroupId>);
+pub struct Elect(pub Vec<RaftGroupId>);
 
 /// Has the shard's replicas of groups go on as their only voters: the others are lost. Each comes with the records that nobody has.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Seize(pub Vec<(GroupId, Vec<(Offset, Offset)>)>);
+pub struct Seize(pub Vec<(RaftGroupId, Vec<(Offset, Offset)>)>);
 
 /// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -35,25 +35,29 @@ pub struct LedThere {
     /// Names this answer; never 0.
     pub version: u64,
     /// Each with its shard and its epoch.
-    pub partitions: Vec<(GroupId, ShardId, u32)>,
+    pub partitions: Vec<(RaftGroupId, ShardId, u32)>,
 }
 
 /// What a survey has found.
 #[derive(Default)]
 pub(crate) struct Surveyed {
-    holdings: BTreeMap<GroupId, Vec<(Place, Holding)>>,
+    holdings: BTreeMap<RaftGroupId, Vec<(Place, Holding)>>,
     /// Nodes of which a shard has not answered.
     pub(crate) silent: BTreeSet<NodeId>,
 }
 
 impl Surveyed {
     /// The replicas of a group that have answered, and where they are.
-    pub(crate) fn of(&self, group: GroupId) -> &[(Place, Holding)] {
-        self.holdings.get(&group).map_or(&[], Vec::as_slice)
+    pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, Holding)] {
+        self.holdings.get(&raft_group).map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn leader(&self, group: GroupId) -> Option<&Holding> {
-        self.of(group).iter().map(|(_, holding)| holding).filter(|one| one.serves).max_by_key(|one| one.last)
+    pub(crate) fn leader(&self, raft_group: RaftGroupId) -> Option<&Holding> {
+        self.of(raft_group)
+            .iter()
+            .map(|(_, holding)| holding)
+            .filter(|one| one.serves)
+            .max_by_key(|one| one.last)
     }
 
     /// The nodes with a shard that takes no more records.
@@ -62,8 +66,8 @@ impl Surveyed {
     }
 
     /// The committed index from which on a group is as the aim of a ticket wants it.
-    pub(crate) fn fence(&self, group: GroupId, ticket: u64) -> Option<u64> {
-        self.leader(group)?.fence.filter(|(reached, _)| *reached == ticket).map(|(_, index)| index)
+    pub(crate) fn fence(&self, raft_group: RaftGroupId, ticket: u64) -> Option<u64> {
+        self.leader(raft_group)?.fence.filter(|(reached, _)| *reached == ticket).map(|(_, index)| index)
     }
 }
 

@@ -12,7 +12,7 @@ use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
 use flumen_model::node::limits::PEER_LEADER_MS_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use slab::Slab;
 use std::cell::RefCell;
 use std::future::Future;
@@ -142,7 +142,7 @@ impl<B: IoBackend> Router<B> {
         self: &Rc<Self>,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
-        self.ask_leader(GroupId::METADATA, request)
+        self.ask_leader(RaftGroupId::METADATA, request)
     }
 
     /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
@@ -166,17 +166,17 @@ impl<B: IoBackend> Router<B> {
         self: &Rc<Self>,
         question: Q,
     ) -> impl Future<Output = Result<Q::Answer>> + use<Q, B> {
-        let asked = self.ask_leader(GroupId::POSITIONS, question.into());
+        let asked = self.ask_leader(RaftGroupId::POSITIONS, question.into());
         async move { asked.await.map(Q::take) }
     }
 
     fn ask_leader<R: Request>(
         self: &Rc<Self>,
-        group: GroupId,
+        raft_group: RaftGroupId,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let asked = match self.nodes.get() {
-            Some(nodes) => Either::Right(self.ask_until_led(nodes, group, request.into())),
+            Some(nodes) => Either::Right(self.ask_until_led(nodes, raft_group, request.into())),
             // Large and rare: it would be a part of every connection.
             None => Either::Left(Box::pin(self.ask(CONTROLLER, request))),
         };
@@ -191,11 +191,11 @@ impl<B: IoBackend> Router<B> {
     fn ask_until_led(
         self: &Rc<Self>,
         nodes: &Nodes,
-        group: GroupId,
+        raft_group: RaftGroupId,
         request: AnyRequest,
     ) -> Pin<Box<dyn Future<Output = Result<AnyAnswer>>>> {
         // What is asked for one behind the other comes there so.
-        let mut asked = self.try_leader(nodes, group, &request);
+        let mut asked = self.try_leader(nodes, raft_group, &request);
         let this = self.clone();
         Box::pin(async move {
             let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
@@ -209,7 +209,7 @@ impl<B: IoBackend> Router<B> {
                         Heard::Lost { error, .. } => error,
                     },
                 };
-                if this.leaders().is_unreachable(group) {
+                if this.leaders().is_unreachable(raft_group) {
                     // The client had better try another node. One short wait keeps a retrying caller from spinning.
                     until = until.min(this.backend().now().plus(AGAIN));
                 }
@@ -219,14 +219,14 @@ impl<B: IoBackend> Router<B> {
                     return Err(error);
                 };
                 let _ = timeout(this.backend(), left.min(AGAIN), this.leaders().changed()).await;
-                asked = this.try_leader(nodes, group, &request);
+                asked = this.try_leader(nodes, raft_group, &request);
             }
         })
     }
 
     /// Asks whoever leads a group now, as far as this core knows.
-    fn try_leader(&self, nodes: &Nodes, group: GroupId, request: &AnyRequest) -> Option<Asked> {
-        let (node, shard) = self.leaders().of(group)?.leader?;
+    fn try_leader(&self, nodes: &Nodes, raft_group: RaftGroupId, request: &AnyRequest) -> Option<Asked> {
+        let (node, shard) = self.leaders().of(raft_group)?.leader?;
         Some(match node == nodes.me {
             true => Asked::Here(self.ask_any(shard, request.clone())),
             false => Asked::There(nodes.ask((node, shard), request.clone())),

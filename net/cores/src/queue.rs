@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flumen_engine::shares::{Counts, Holder, Lent, Member, Verdict};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
-use flumen_model::{GroupId, NodeId, Offset, Result, ShardId, UnixMillis};
+use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::future::Future;
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub struct Take {
     /// Names it, to end its wait.
     pub ticket: Ticket,
     /// Partitions of one shard, in the order in which they are looked at.
-    pub groups: Vec<GroupId>,
+    pub raft_groups: Vec<RaftGroupId>,
     /// Who asks.
     pub holder: Holder,
     /// The most records.
@@ -35,7 +35,7 @@ pub struct Take {
 #[derive(Clone, Debug, Default)]
 pub struct TakenRecords {
     /// The partition that had them.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// The records that are its own, by offset.
     pub lent: Vec<Lent>,
     /// Whole batches with them, and with others between.
@@ -46,7 +46,7 @@ pub struct TakenRecords {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct SettleLent {
     /// The partition.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Who has them.
     pub member: Member,
     /// The first offset, the one behind the last, and what is said of them.
@@ -63,14 +63,14 @@ impl SettleLent {
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct LeaveQueue {
     /// The partition.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// The line, as in [`Holder`].
     pub line: u64,
 }
 
 /// Asks how many records of queues are where; answered with the first offset that is not settled, too.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct CountQueues(pub Vec<GroupId>);
+pub struct CountQueues(pub Vec<RaftGroupId>);
 
 /// How a queue's partition stands.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -91,14 +91,14 @@ impl<B: IoBackend> Router<B> {
     pub async fn take_at(
         &self,
         (node, shard): (NodeId, ShardId),
-        groups: Vec<GroupId>,
+        raft_groups: Vec<RaftGroupId>,
         holder: Holder,
         (records_max, bytes_max): (u32, usize),
         wait: Duration,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<TakenRecords>> {
         let ticket = self.next_ticket();
-        let take = Take { ticket, groups, holder, records_max, bytes_max, wait };
+        let take = Take { ticket, raft_groups, holder, records_max, bytes_max, wait };
         // A task of its own: it must end in order when nobody waits for it any more.
         let taken = self.backend().spawn(self.ask_at(node, shard, take));
         match select2(taken, gone).await {

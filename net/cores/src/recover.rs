@@ -9,7 +9,7 @@ use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Loss, Survey};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use rangemap::RangeSet;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -73,7 +73,7 @@ impl<B: IoBackend> Router<B> {
             }
             None => {}
         }
-        let state = [GroupId::METADATA, GroupId::POSITIONS].into_iter();
+        let state = [RaftGroupId::METADATA, RaftGroupId::POSITIONS].into_iter();
         let is_lost = |node| {
             lost.contains(&node)
                 || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_lacking)
@@ -83,8 +83,8 @@ impl<B: IoBackend> Router<B> {
             .partitions()
             .filter(|one| one.moving.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node)));
         Ok(state
-            .chain(met.map(|partition| partition.group))
-            .filter_map(|group| loss_of(view, group, &found))
+            .chain(met.map(|partition| partition.raft_group))
+            .filter_map(|raft_group| loss_of(view, raft_group, &found))
             .collect())
     }
 
@@ -117,8 +117,8 @@ impl<B: IoBackend> Router<B> {
                 None => empty.extend(homes.next().map(|place| (loss.group, place))),
             }
         }
-        for ((node, shard), groups) in kept {
-            self.ask_at(node, shard, Seize(groups)).await?;
+        for ((node, shard), raft_groups) in kept {
+            self.ask_at(node, shard, Seize(raft_groups)).await?;
         }
         for some in empty.chunks(AT_ONCE) {
             self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;
@@ -129,12 +129,12 @@ impl<B: IoBackend> Router<B> {
 
 /// What a group loses; nothing when those that have answered can choose a leader, and have all records. One of which only a damaged replica is left stays
 /// as it is: a person may want its files.
-fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Found> {
-    let placed = view.partition(group);
+fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &Surveyed) -> Option<Found> {
+    let placed = view.partition(raft_group);
     let counts = |one: &Holding| {
         placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))
     };
-    let left = || found.of(group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
+    let left = || found.of(raft_group).iter().filter(|(_, one)| counts(one) && one.last.1 > 0);
     let best = left().max_by_key(|(_, one)| (one.last, one.is_whole, one.applied));
     let has_most = |voters: &Vec<u64>| {
         2 * left().filter(|(_, one)| voters.contains(&one.replica)).count() > voters.len()
@@ -142,9 +142,9 @@ fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Foun
     let gone = best.map(|(_, best)| missing_everywhere(best, left().map(|(_, one)| one))).unwrap_or_default();
     let is_left_alone = match best {
         Some((_, best)) => best.voters.iter().all(has_most) && gone.is_empty(),
-        None => found.of(group).iter().any(|(_, one)| one.is_damaged),
+        None => found.of(raft_group).iter().any(|(_, one)| one.is_damaged),
     };
-    if is_left_alone || found.leader(group).is_some_and(|leader| leader.voters.iter().all(has_most)) {
+    if is_left_alone || found.leader(raft_group).is_some_and(|leader| leader.voters.iter().all(has_most)) {
         return None;
     }
     let (topic, partition) =
@@ -153,7 +153,14 @@ fn loss_of(view: &MetadataView, group: GroupId, found: &Surveyed) -> Option<Foun
     let records_missing = gone.iter().map(|(from, to)| to.0 - from.0).sum();
     let keeper = best.map(|(place, _)| *place);
     Some((
-        Loss { group, topic, partition, keeper: keeper.map(|(node, _)| node), end, records_missing },
+        Loss {
+            group: raft_group,
+            topic,
+            partition,
+            keeper: keeper.map(|(node, _)| node),
+            end,
+            records_missing,
+        },
         keeper,
         gone,
     ))

@@ -17,7 +17,7 @@ use flumen_engine::{Acks, Appended, Records, groups};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::node::topic::Change;
-use flumen_model::{GroupId, Offset, ProducerId, Result, UnixMillis};
+use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::future::Future;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Append {
     /// The partitions with their batches.
-    pub batches: Vec<(GroupId, BytesMut)>,
+    pub batches: Vec<(RaftGroupId, BytesMut)>,
     /// What to wait for.
     pub acks: Acks,
 }
@@ -69,7 +69,7 @@ pub struct Fetch {
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct FetchPart {
     /// The partition.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Its leader's epoch as the client knows it, if it does (KIP-320). Another one is refused.
     pub leader_epoch: Option<u32>,
     /// Where to begin.
@@ -98,32 +98,32 @@ pub struct Hurry(pub Ticket);
 /// Asks for offsets by time, or by one of Kafka's special times: partition, leader epoch as in [`FetchPart`], time.
 /// Answered with the first offset of that time or later and its timestamp, −1 where there is none.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct OffsetsByTime(pub Vec<(GroupId, Option<u32>, i64)>);
+pub struct OffsetsByTime(pub Vec<(RaftGroupId, Option<u32>, i64)>);
 
 /// Asks where leaders' epochs end: partition, leader epoch as in [`FetchPart`], the epoch in question. Answered with the
 /// newest one up to that and its end; none for an epoch that there never was.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct EpochEnds(pub Vec<(GroupId, Option<u32>, u32)>);
+pub struct EpochEnds(pub Vec<(RaftGroupId, Option<u32>, u32)>);
 
 /// Deletes the records of partitions before an offset; none is all that can be read. Answered with the log start.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct DeleteRecords(pub Vec<(GroupId, Option<Offset>)>);
+pub struct DeleteRecords(pub Vec<(RaftGroupId, Option<Offset>)>);
 
 /// Asks for the epochs of partitions' leaders.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct LeaderEpochs(pub Vec<GroupId>);
+pub struct LeaderEpochs(pub Vec<RaftGroupId>);
 
 /// Asks what partitions take on disk.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct DiskBytes(pub Vec<GroupId>);
+pub struct DiskBytes(pub Vec<RaftGroupId>);
 
 /// Asks which idempotent producers partitions know.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Producers(pub Vec<GroupId>);
+pub struct Producers(pub Vec<RaftGroupId>);
 
 /// Asks how partitions stand.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Describe(pub Vec<GroupId>);
+pub struct Describe(pub Vec<RaftGroupId>);
 
 /// How a partition stands.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,11 +201,11 @@ pub struct MetadataVersion;
 
 /// Asks for the applied state of a group, for another replica of it that was away for long.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct GroupImage(pub GroupId);
+pub struct GroupImage(pub RaftGroupId);
 
 /// Asks for stored records of a partition, for another replica of it that lacks them: from the first offset up to the second.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct MissingRecords(pub GroupId, pub (Offset, Offset));
+pub struct MissingRecords(pub RaftGroupId, pub (Offset, Offset));
 
 /// Has other nodes lead what the shard leads, before its node ends. Answered when that is so, or took too long.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
@@ -229,7 +229,7 @@ pub trait Request: Into<AnyRequest> + 'static {
 /// Asks for the leader epoch of the batch that holds each offset, or the current epoch at the log end. The answer is `None`
 /// where there is no such batch.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct EpochsAt(pub Vec<(GroupId, Offset)>);
+pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 
 macro_rules! requests {
     ($($name:ident($request:ty) -> $answer:ty, by $serve:ident;)*) => {

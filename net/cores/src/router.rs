@@ -15,7 +15,7 @@ use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_engine::{Leadership, Shard};
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use slab::Slab;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -177,10 +177,10 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Who leads a group; of one that this node has not heard of, whoever shall lead it, who knows more.
-    pub fn place_of(&self, view: &MetadataView, group: GroupId) -> Option<(NodeId, ShardId)> {
-        match self.leaders.of(group) {
+    pub fn place_of(&self, view: &MetadataView, raft_group: RaftGroupId) -> Option<(NodeId, ShardId)> {
+        match self.leaders.of(raft_group) {
             Some(known) => known.leader,
-            None => view.first_place(group).flatten(),
+            None => view.first_place(raft_group).flatten(),
         }
     }
 

@@ -8,7 +8,7 @@ use flumen_engine::metadata::MetadataView;
 use flumen_engine::shares::{Holder, Share};
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct SharedRecords {
     /// Their records.
     pub taken: Vec<TakenRecords>,
     /// Their refusals.
-    pub refused: Vec<(GroupId, Error)>,
+    pub refused: Vec<(RaftGroupId, Error)>,
 }
 
 /// As [`SettleLent`], and as strict as Kafka: only of what the member has at this moment.
@@ -48,7 +48,7 @@ pub struct CountShared {
     /// The group.
     pub share: Box<str>,
     /// The partitions.
-    pub groups: Vec<GroupId>,
+    pub raft_groups: Vec<RaftGroupId>,
 }
 
 /// Has partitions forget a share group, which begins anew where an offset is named.
@@ -57,7 +57,7 @@ pub struct ResetShared {
     /// The group.
     pub share: Box<str>,
     /// The partitions.
-    pub starts: Vec<(GroupId, Option<Offset>)>,
+    pub starts: Vec<(RaftGroupId, Option<Offset>)>,
 }
 
 /// What a member of a share group wants of a node.
@@ -68,7 +68,7 @@ pub struct ShareWish {
     /// Itself.
     pub holder: Holder,
     /// The partitions by their shards, in the order in which they are looked at.
-    pub groups: Vec<(ShardId, Vec<GroupId>)>,
+    pub raft_groups: Vec<(ShardId, Vec<RaftGroupId>)>,
     /// As in [`Take`].
     pub records_max: u32,
     /// As in [`Take`].
@@ -83,21 +83,23 @@ impl<B: IoBackend> Router<B> {
         let until = self.backend().now().plus(wait);
         loop {
             let mut found = SharedRecords::default();
-            for (shard, groups) in &wish.groups {
-                let wait = if wish.groups.len() == 1 { wait } else { Duration::ZERO };
-                match self.ask(*shard, self.request_of(wish, groups, wish.records_max, wait)).await {
+            for (shard, raft_groups) in &wish.raft_groups {
+                let wait = if wish.raft_groups.len() == 1 { wait } else { Duration::ZERO };
+                match self.ask(*shard, self.request_of(wish, raft_groups, wish.records_max, wait)).await {
                     Ok(mut more) => {
                         found.taken = more.taken;
                         found.refused.append(&mut more.refused);
                     }
-                    Err(error) => found.refused.extend(groups.iter().map(|group| (*group, error.clone()))),
+                    Err(error) => found
+                        .refused
+                        .extend(raft_groups.iter().map(|raft_group| (*raft_group, error.clone()))),
                 }
                 if !found.taken.is_empty() {
                     return found;
                 }
             }
             let left = until.since(self.backend().now());
-            if !found.refused.is_empty() || left.is_zero() || wish.groups.len() <= 1 {
+            if !found.refused.is_empty() || left.is_zero() || wish.raft_groups.len() <= 1 {
                 return found;
             }
             self.wait_for_any(wish, left).await;
@@ -108,14 +110,14 @@ impl<B: IoBackend> Router<B> {
     fn request_of(
         &self,
         wish: &ShareWish,
-        groups: &[GroupId],
+        raft_groups: &[RaftGroupId],
         records_max: u32,
         wait: Duration,
     ) -> TakeShared {
         let ShareWish { holder, bytes_max, whole_batches, .. } = *wish;
         let take = Take {
             ticket: self.next_ticket(),
-            groups: groups.to_vec(),
+            raft_groups: raft_groups.to_vec(),
             holder,
             records_max,
             bytes_max,
@@ -127,8 +129,8 @@ impl<B: IoBackend> Router<B> {
     /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
     pub async fn wait_for_any(&self, wish: &ShareWish, wait: Duration) {
         let (answered, mut tickets) = (LocalQueue::unbounded(), Vec::new());
-        for (shard, groups) in &wish.groups {
-            let request = self.request_of(wish, groups, 0, wait);
+        for (shard, raft_groups) in &wish.raft_groups {
+            let request = self.request_of(wish, raft_groups, 0, wait);
             tickets.push((*shard, request.take.ticket));
             let (asked, answered) = (self.ask(*shard, request), answered.clone());
             drop(self.backend().spawn(async move { answered.try_push(asked.await.is_ok()) }));
@@ -146,9 +148,10 @@ impl<B: IoBackend> Router<B> {
         &self,
         view: &MetadataView,
         share: &str,
-        groups: impl Iterator<Item = GroupId>,
-    ) -> BTreeMap<GroupId, Result<Option<QueueStanding>>> {
-        self.ask_leaders(view, groups, |groups| CountShared { share: share.into(), groups }).await
+        raft_groups: impl Iterator<Item = RaftGroupId>,
+    ) -> BTreeMap<RaftGroupId, Result<Option<QueueStanding>>> {
+        self.ask_leaders(view, raft_groups, |raft_groups| CountShared { share: share.into(), raft_groups })
+            .await
     }
 
     /// [`ResetShared`], wherever the partitions are led.
@@ -156,11 +159,11 @@ impl<B: IoBackend> Router<B> {
         &self,
         view: &MetadataView,
         share: &str,
-        starts: &BTreeMap<GroupId, Option<Offset>>,
-    ) -> BTreeMap<GroupId, Result<()>> {
-        let request = |groups: Vec<GroupId>| ResetShared {
+        starts: &BTreeMap<RaftGroupId, Option<Offset>>,
+    ) -> BTreeMap<RaftGroupId, Result<()>> {
+        let request = |raft_groups: Vec<RaftGroupId>| ResetShared {
             share: share.into(),
-            starts: groups.into_iter().map(|group| (group, starts[&group])).collect(),
+            starts: raft_groups.into_iter().map(|raft_group| (raft_group, starts[&raft_group])).collect(),
         };
         self.ask_leaders(view, starts.keys().copied(), request).await
     }
@@ -171,7 +174,8 @@ impl<B: IoBackend> Router<B> {
     /// One has not: it may be asked again.
     pub async fn forget_shared(&self, view: &MetadataView, share: &str, topics: &[TopicId]) -> Result<()> {
         let topics = topics.iter().filter_map(|topic| view.topic_by_id(*topic));
-        let all = topics.flat_map(|topic| topic.partitions.iter()).map(|partition| (partition.group, None));
+        let all =
+            topics.flat_map(|topic| topic.partitions.iter()).map(|partition| (partition.raft_group, None));
         self.reset_shared(view, share, &all.collect()).await.into_values().collect()
     }
 
@@ -179,28 +183,31 @@ impl<B: IoBackend> Router<B> {
     async fn ask_leaders<A, R: Request<Answer = Vec<Result<A>>>>(
         &self,
         view: &MetadataView,
-        groups: impl Iterator<Item = GroupId>,
-        request: impl Fn(Vec<GroupId>) -> R,
-    ) -> BTreeMap<GroupId, Result<A>> {
+        raft_groups: impl Iterator<Item = RaftGroupId>,
+        request: impl Fn(Vec<RaftGroupId>) -> R,
+    ) -> BTreeMap<RaftGroupId, Result<A>> {
         let unled =
             || Err(Error::new(Code::NotReady, "the partition has no leader now: ask again after a moment"));
-        let mut answers: BTreeMap<GroupId, Result<A>> = groups.map(|group| (group, unled())).collect();
+        let mut answers: BTreeMap<RaftGroupId, Result<A>> =
+            raft_groups.map(|raft_group| (raft_group, unled())).collect();
         for rank in 0.. {
-            let mut by_place: BTreeMap<_, Vec<GroupId>> = BTreeMap::new();
+            let mut by_place: BTreeMap<_, Vec<RaftGroupId>> = BTreeMap::new();
             let open = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(is_passing));
-            for group in open.map(|(group, _)| *group) {
-                let replica = view.partition(group).and_then(|(_, partition)| partition.replicas.get(rank));
+            for raft_group in open.map(|(raft_group, _)| *raft_group) {
+                let replica =
+                    view.partition(raft_group).and_then(|(_, partition)| partition.replicas.get(rank));
                 let Some(replica) = replica else { continue };
-                let known = self.leaders().of(group).and_then(|known| known.leader);
-                by_place.entry(known.unwrap_or((replica.node, replica.shard))).or_default().push(group);
+                let known = self.leaders().of(raft_group).and_then(|known| known.leader);
+                by_place.entry(known.unwrap_or((replica.node, replica.shard))).or_default().push(raft_group);
             }
             if by_place.is_empty() {
                 break;
             }
-            for ((node, shard), groups) in by_place {
-                match Box::pin(self.ask_at(node, shard, request(groups.clone()))).await {
-                    Ok(given) => answers.extend(groups.into_iter().zip(given)),
-                    Err(error) => answers.extend(groups.into_iter().map(|group| (group, Err(error.clone())))),
+            for ((node, shard), raft_groups) in by_place {
+                match Box::pin(self.ask_at(node, shard, request(raft_groups.clone()))).await {
+                    Ok(given) => answers.extend(raft_groups.into_iter().zip(given)),
+                    Err(error) => answers
+                        .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
                 }
             }
         }

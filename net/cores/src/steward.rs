@@ -13,7 +13,7 @@ use flumen_engine::balance::{self, Facts, Step, Weight};
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Progress, Survey};
-use flumen_model::{GroupId, NodeId, Result};
+use flumen_model::{NodeId, RaftGroupId, Result};
 use progress::{bytes_left, has_arrived, obstacles};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -131,7 +131,7 @@ impl<B: IoBackend> Steward<B> {
             None if is_still && *unled == 0 && full.is_empty() => self.memory.idle_at = Some(view.version()),
             _ => {}
         }
-        let arrived = moving.iter().filter_map(|one| Some((one.group, has_arrived(view, one, &found)?)));
+        let arrived = moving.iter().filter_map(|one| Some((one.raft_group, has_arrived(view, one, &found)?)));
         for some in arrived.collect::<Vec<_>>().chunks(AT_ONCE) {
             self.commit(Reshape::FinishMoves(some.to_vec())).await?;
         }
@@ -211,14 +211,14 @@ impl<B: IoBackend> Steward<B> {
             return;
         }
         let found = self.survey(view, Survey::Led).await;
-        let leaders = view.partitions().filter_map(|partition| found.leader(partition.group));
+        let leaders = view.partitions().filter_map(|partition| found.leader(partition.raft_group));
         let led: BTreeMap<_, _> = leaders
             .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
             .collect();
         facts.full = self.memory.full.clone();
         facts.balances = balances
             && (led.len() == view.partition_count() || now.since(self.memory.since) > LEADERS_WITHIN);
-        self.memory.unled = needed.iter().filter(|step| !led.contains_key(&step.group)).count();
+        self.memory.unled = needed.iter().filter(|step| !led.contains_key(&step.raft_group)).count();
         self.memory.has_balance |= facts.balances;
         self.memory.steps = self.compute(view, &Facts { led: Some(led), ..facts }).await.into();
     }
@@ -236,7 +236,7 @@ impl<B: IoBackend> Steward<B> {
     ) -> Result<()> {
         let (shard, Memory { steps, full, .. }) = (self.desk.shard(), &mut self.memory);
         let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
-        for one in moving.iter().filter(|one| found.leader(one.group).is_some()) {
+        for one in moving.iter().filter(|one| found.leader(one.raft_group).is_some()) {
             let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
             let to = one.places();
             if !budget::receivers(before, &to)
@@ -253,9 +253,9 @@ impl<B: IoBackend> Steward<B> {
                 |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
             if !budget.admits(&step.from, &step.to, step.bytes) {
                 waiting.push(step);
-            } else if newest.partition(step.group).is_some_and(|(_, one)| holds(one)) {
+            } else if newest.partition(step.raft_group).is_some_and(|(_, one)| holds(one)) {
                 budget.take(&step.from, &step.to, step.bytes);
-                begun.push((step.group, Assignment { places: step.to, is_single: None }));
+                begun.push((step.raft_group, Assignment { places: step.to, is_single: None }));
             }
         }
         waiting.into_iter().rev().for_each(|step| steps.push_front(step));
@@ -263,9 +263,9 @@ impl<B: IoBackend> Steward<B> {
     }
 
     async fn remove_nodes(&self, view: &MetadataView, found: &Surveyed) -> Result<()> {
-        let are_without = [GroupId::METADATA, GroupId::POSITIONS]
+        let are_without = [RaftGroupId::METADATA, RaftGroupId::POSITIONS]
             .iter()
-            .all(|group| found.fence(*group, view.voters_ticket()).is_some());
+            .all(|raft_group| found.fence(*raft_group, view.voters_ticket()).is_some());
         for node in view.nodes().iter().filter(|node| are_without && !node.stays() && !node.votes) {
             if view.partitions().all(|partition| partition.on(node.id).is_none()) {
                 self.commit(Reshape::RemoveNode(node.id)).await?;
@@ -278,10 +278,10 @@ impl<B: IoBackend> Steward<B> {
     fn tell(&self, view: &MetadataView, moving: &[&Partition], found: &Surveyed) {
         let steps = &self.memory.steps;
         let progress = Progress {
-            moving: moving.iter().map(|partition| partition.group).collect(),
+            moving: moving.iter().map(|partition| partition.raft_group).collect(),
             waiting: steps
                 .iter()
-                .filter(|step| view.partition(step.group).is_none_or(|(_, one)| one.moving.is_none()))
+                .filter(|step| view.partition(step.raft_group).is_none_or(|(_, one)| one.moving.is_none()))
                 .count() as u32,
             bytes_left: moving
                 .iter()

@@ -6,7 +6,7 @@ use flumen_cores::Leaders;
 use flumen_engine::metadata::{MetadataView, Partition, ReplicationFactor, Topic};
 use flumen_kafka::messages::BrokerId;
 use flumen_kafka::{CurrentLeader, Endpoint, StrBytes, codes};
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 
 /// An epoch that is not known. A wrong one would have clients take what is newer for older.
 const NO_EPOCH: i32 = -1;
@@ -62,28 +62,28 @@ impl<'a> Brokers<'a> {
     }
 
     /// Who leads a group, and in which epoch; none while nobody does who can be reached.
-    fn leader(&self, group: GroupId) -> Option<(&Broker, i32)> {
-        let known = self.leaders.of(group)?;
+    fn leader(&self, raft_group: RaftGroupId) -> Option<(&Broker, i32)> {
+        let known = self.leaders.of(raft_group)?;
         let (node, shard) = known.leader?;
         Some((self.find(self.id_at(node, shard))?, known.epoch as i32))
     }
 
-    fn leader_of_state(&self, group: GroupId) -> Option<&Broker> {
+    fn leader_of_state(&self, raft_group: RaftGroupId) -> Option<&Broker> {
         match self.setup.listener {
             None => Some(self.setup.broker_of(ShardId(0))),
-            Some(_) => self.leader(group).map(|(broker, _)| broker),
+            Some(_) => self.leader(raft_group).map(|(broker, _)| broker),
         }
     }
 
     /// Who makes changes of the metadata.
     pub(crate) fn controller(&self) -> BrokerId {
-        BrokerId(self.leader_of_state(GroupId::METADATA).map_or(-1, |broker| broker.id))
+        BrokerId(self.leader_of_state(RaftGroupId::METADATA).map_or(-1, |broker| broker.id))
     }
 
     /// The broker that Metadata names as the controller. Any node forwards admin requests, so each names itself: the real
     /// controller may have just died, and librdkafka would wait for it without asking again.
     pub(crate) fn admin_broker(&self) -> BrokerId {
-        match self.setup.listener.is_none() || self.leaders.is_unreachable(GroupId::METADATA) {
+        match self.setup.listener.is_none() || self.leaders.is_unreachable(RaftGroupId::METADATA) {
             true => self.controller(),
             false => BrokerId(id_of(self.setup.node)),
         }
@@ -91,7 +91,7 @@ impl<'a> Brokers<'a> {
 
     /// Who coordinates the consumer groups.
     pub(crate) fn coordinator(&self) -> Option<&Broker> {
-        self.leader_of_state(GroupId::POSITIONS)
+        self.leader_of_state(RaftGroupId::POSITIONS)
     }
 
     /// Where a partition is.
@@ -105,7 +105,7 @@ impl<'a> Brokers<'a> {
         // A node that is alone leads in a moment what it does not lead yet. And it may hear nothing of a group that it has no
         // replica of: whoever has one knows more.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();
-        let known = self.leader(partition.group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
+        let known = self.leader(partition.raft_group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
         if let Some(moving) = &partition.moving {
             let was_there =
                 |broker: &BrokerId| moving.before.iter().any(|(node, _)| id_of(*node) == broker.0);
@@ -120,7 +120,7 @@ impl<'a> Brokers<'a> {
             None => (codes::LEADER_NOT_AVAILABLE, (BrokerId(-1), NO_EPOCH)),
         };
         in_sync.retain(|broker| {
-            *broker == leader || self.leaders.is_in_sync(partition.group, NodeId(broker.0 as u32))
+            *broker == leader || self.leaders.is_in_sync(partition.raft_group, NodeId(broker.0 as u32))
         });
         Placed { error, leader, epoch, replicas, in_sync, offline }
     }
@@ -130,7 +130,7 @@ impl<'a> Brokers<'a> {
     fn unreachable_leader(&self, partition: &Partition, online: &[BrokerId]) -> Option<BrokerId> {
         let leaders = self.leaders;
         // Without a controller this node does not know which nodes are online.
-        if !leaders.is_unreachable(partition.group) || leaders.is_unreachable(GroupId::METADATA) {
+        if !leaders.is_unreachable(partition.raft_group) || leaders.is_unreachable(RaftGroupId::METADATA) {
             return None;
         }
         let voters = partition.voters().iter().map(|replica| BrokerId(id_of(replica.node)));
@@ -138,7 +138,7 @@ impl<'a> Brokers<'a> {
         if 2 * voters_online.clone().count() <= partition.voters().len() {
             return None;
         }
-        let last = leaders.last_leader(partition.group).map(id_of);
+        let last = leaders.last_leader(partition.raft_group).map(id_of);
         let others = voters_online.filter(|broker| broker.0 != id_of(self.setup.node));
         others.min_by_key(|broker| Some(broker.0) != last)
     }
@@ -159,9 +159,9 @@ impl<'a> Brokers<'a> {
     }
 
     /// Who leads a group that a client was refused for here; none when nobody else is known to.
-    pub(crate) fn new_leader(&self, group: GroupId, error: i16) -> Option<CurrentLeader> {
+    pub(crate) fn new_leader(&self, raft_group: RaftGroupId, error: i16) -> Option<CurrentLeader> {
         let is_moved = matches!(error, codes::NOT_LEADER_OR_FOLLOWER | codes::FENCED_LEADER_EPOCH);
-        let (broker, epoch) = self.leader(group).filter(|_| is_moved)?;
+        let (broker, epoch) = self.leader(raft_group).filter(|_| is_moved)?;
         (broker.id != self.setup.own().id).then_some(CurrentLeader { broker: broker.id, epoch })
     }
 

@@ -31,7 +31,7 @@ use flumen_io::local::timeout;
 use flumen_kafka::messages::TopicName;
 use flumen_kafka::share::Refusal;
 use flumen_kafka::{Api, Header, StrBytes, TopicRef, codes, decode, encode_reply};
-use flumen_model::{Error, GroupId, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{Error, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -131,18 +131,18 @@ impl<B: IoBackend> Connection<B> {
     ///
     /// # Errors
     /// Kafka's code for one that there is not, or not here.
-    fn place(&self, topic: &TopicName, number: i32) -> Coded<(ShardId, GroupId)> {
+    fn place(&self, topic: &TopicName, number: i32) -> Coded<(ShardId, RaftGroupId)> {
         let view = self.view();
         let topic = view.topic(topic.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)?;
         let partition = partition(topic, number)?;
-        Ok((self.shard_of(partition)?, partition.group))
+        Ok((self.shard_of(partition)?, partition.raft_group))
     }
 
     /// The shard that has this node's replica of a partition. Whether that leads is the shard's to say.
     fn shard_of(&self, partition: &Partition) -> Coded<ShardId> {
         // While it moves, the node may have two.
         let leader =
-            partition.moving.as_ref().and_then(|_| self.router().leaders().of(partition.group)?.leader);
+            partition.moving.as_ref().and_then(|_| self.router().leaders().of(partition.raft_group)?.leader);
         let leading = leader.filter(|(node, _)| *node == self.setup.node).map(|(_, shard)| shard);
         let here = leading.or_else(|| partition.on(self.setup.node).map(|replica| replica.shard));
         here.ok_or(codes::NOT_LEADER_OR_FOLLOWER)
@@ -154,7 +154,7 @@ impl<B: IoBackend> Connection<B> {
         let (backend, leaders, node) = (self.server.backend(), self.router().leaders(), self.setup.node);
         let is_led = |partition: &Partition| {
             // Of a group that this node has no replica of it may hear nothing.
-            let known = leaders.of(partition.group);
+            let known = leaders.of(partition.raft_group);
             known.is_some_and(|known| known.leader.is_some()) || partition.on(node).is_none()
         };
         let is_known = || {

@@ -5,7 +5,7 @@
 use crate::connection::Connection;
 use flumen_io::{IoBackend, Stream};
 use flumen_kafka::Api;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use std::time::Duration;
 
 /// A newer connection stays open. Clients send Metadata first, and could otherwise never reach the partitions that are led here.
@@ -14,7 +14,8 @@ const GRACE: Duration = Duration::from_millis(500);
 impl<B: IoBackend> Connection<B> {
     /// Closes the connection after a request that another node may be able to serve better.
     pub(crate) fn close_if_isolated(&self, api: Api) {
-        let is_isolated = source_of(api).is_some_and(|group| self.router().leaders().is_unreachable(group));
+        let is_isolated = required_raft_group(api)
+            .is_some_and(|raft_group| self.router().leaders().is_unreachable(raft_group));
         if is_isolated && self.server.backend().now().since(self.opened) > GRACE {
             let (peer, api) = (self.stream.peer_addr(), api.row().name);
             tracing::debug!(%peer, api, "closed a Kafka connection: this node reaches no majority");
@@ -24,7 +25,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// The internal Raft group whose leader a current response depends on.
-fn source_of(api: Api) -> Option<GroupId> {
+fn required_raft_group(api: Api) -> Option<RaftGroupId> {
     match api {
         Api::ApiVersions
         | Api::Produce
@@ -41,7 +42,7 @@ fn source_of(api: Api) -> Option<GroupId> {
         | Api::ConsumerGroupHeartbeat
         | Api::ShareGroupHeartbeat
         | Api::OffsetCommit
-        | Api::OffsetFetch => Some(GroupId::POSITIONS),
-        _ => Some(GroupId::METADATA),
+        | Api::OffsetFetch => Some(RaftGroupId::POSITIONS),
+        _ => Some(RaftGroupId::METADATA),
     }
 }

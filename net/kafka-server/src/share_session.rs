@@ -8,7 +8,7 @@ use flumen_io::Mono;
 use flumen_kafka::codes;
 use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
 use flumen_model::node::limits::NAME_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -36,7 +36,7 @@ pub(crate) struct ShareSession {
     pub(crate) started: BTreeSet<SharePartition>,
     /// Counts its fetches: each begins with another partition, so that a full one starves no other.
     pub(crate) turn: usize,
-    pub(crate) lent_from: BTreeSet<(ShardId, GroupId)>,
+    pub(crate) lent_from: BTreeSet<(ShardId, RaftGroupId)>,
     /// The group as its coordinator told it, and when to ask again.
     pub(crate) group: ShareGroup,
     pub(crate) ask_at: Mono,

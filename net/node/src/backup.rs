@@ -14,10 +14,10 @@ use flumen_engine::backup::{BackupShard, Original};
 use flumen_engine::metadata::{Metadata, MetadataView};
 use flumen_engine::positions::Positions;
 use flumen_io::IoBackend;
-use flumen_log::GroupState;
+use flumen_log::RaftGroupState;
 use flumen_log::journal::{JournalSpec, sparse};
 use flumen_log::superblock::Superblock;
-use flumen_model::{Code, Error, GroupId, Kind, Result, ShardId, UnixMillis};
+use flumen_model::{Code, Error, Kind, RaftGroupId, Result, ShardId, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -39,8 +39,8 @@ pub struct Made {
 
 impl Made {
     /// Notes an error that is one partition's own. Any other ends the run.
-    fn note(&mut self, group: GroupId, error: Error) -> Result<()> {
-        let (topic, placed) = self.view.partition(group).expect("the view has what is copied");
+    fn note(&mut self, raft_group: RaftGroupId, error: Error) -> Result<()> {
+        let (topic, placed) = self.view.partition(raft_group).expect("the view has what is copied");
         let name = format!("{}/{}", topic.name.as_str(), placed.number);
         match error.kind() {
             _ if error.code == Code::UnknownTopic => drop(self.deleted.insert(topic.name.to_string())),
@@ -62,41 +62,44 @@ pub async fn back_up<B: IoBackend>(
 ) -> Result<Made> {
     let _lock = take(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
-    let positions = image(original, GroupId::POSITIONS).await?;
+    let positions = image(original, RaftGroupId::POSITIONS).await?;
     let committed = Positions::restore(&positions.machine)?;
-    let metadata = image(original, GroupId::METADATA).await?;
+    let metadata = image(original, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
     let alone = machine.alone(superblock.directory_id, superblock.shards);
-    let (view, metadata) = (alone.view(), GroupState { machine: alone.snapshot(), ..metadata });
+    let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });
     let mut made = Made { view: view.clone(), moment, missing: Vec::new(), deleted: BTreeSet::new() };
     let shards = open_shards(backend, config, &superblock).await?;
     let (mut images, mut records) = (vec![BTreeMap::new(); shards.len()], 0);
     for placed in view.partitions() {
-        let (group, shard) = (placed.group, usize::from(placed.shard().0));
-        let image = image(original, group).await;
+        let (raft_group, shard) = (placed.raft_group, usize::from(placed.shard().0));
+        let image = image(original, raft_group).await;
         match &image {
             Ok(image) => {
-                let here =
-                    shards[shard].log().group(group).map(|log| log.high_watermark()).unwrap_or_default();
+                let here = shards[shard]
+                    .log()
+                    .raft_group(raft_group)
+                    .map(|log| log.high_watermark())
+                    .unwrap_or_default();
                 records += image.next_offset.0.saturating_sub(here.max(image.log_start).0);
             }
             // Without a node nothing is to be had of the others either.
             Err(error) if error.kind() == Kind::Closed => return Err(error.clone()),
             Err(_) => {}
         }
-        images[shard].insert(group, image);
+        images[shard].insert(raft_group, image);
     }
     original.expect(records);
     let mut copy = async |number: usize, ends: &mut BTreeMap<_, _>| {
         let shard = &shards[number];
         shard.follow(&view).await?;
-        for (group, image) in std::mem::take(&mut images[number]) {
-            if let Err(error) = async { shard.copy(group, image?, original).await }.await {
-                made.note(group, error)?;
-                let (topic, placed) = view.partition(group).expect("the view has what is copied");
-                ends.insert((topic.id, placed.number), shard.keep_part(group).await?);
+        for (raft_group, image) in std::mem::take(&mut images[number]) {
+            if let Err(error) = async { shard.copy(raft_group, image?, original).await }.await {
+                made.note(raft_group, error)?;
+                let (topic, placed) = view.partition(raft_group).expect("the view has what is copied");
+                ends.insert((topic.id, placed.number), shard.keep_part(raft_group).await?);
             }
         }
         Ok(())
@@ -106,14 +109,14 @@ pub async fn back_up<B: IoBackend>(
         for feature in features(&view, &committed) {
             first.log().take_on(feature).await?;
         }
-        first.keep_state(GroupId::METADATA, &metadata).await?;
+        first.keep_state(RaftGroupId::METADATA, &metadata).await?;
         let mut ends = BTreeMap::new();
         copy(0, &mut ends).await?;
         for (number, shard) in shards.iter().enumerate().skip(1) {
             shard.write(copy(number, &mut ends)).await?;
         }
         let machine = committed.alone(moment, &ends).snapshot();
-        first.keep_state(GroupId::POSITIONS, &GroupState { machine, ..positions }).await
+        first.keep_state(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..positions }).await
     };
     first.write(Box::pin(all)).await?;
     for journal in journal_specs(config, &superblock) {
@@ -146,8 +149,8 @@ async fn open_shards<B: IoBackend>(
     Ok(shards)
 }
 
-async fn image(original: &mut impl Original, group: GroupId) -> Result<GroupState> {
-    GroupState::decode(original.image(group).await?, group)
+async fn image(original: &mut impl Original, raft_group: RaftGroupId) -> Result<RaftGroupState> {
+    RaftGroupState::decode(original.image(raft_group).await?, raft_group)
 }
 
 /// Whoever names the directory of a running node means to copy that, and must not be told to stop it.

@@ -9,9 +9,9 @@ use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::journal::ScanReport;
 use flumen_log::segment::{ReadBudget, SegmentDamage, Visitor};
 use flumen_log::superblock::Superblock;
-use flumen_log::{Damaged, GroupLog};
+use flumen_log::{Damaged, RaftGroupLog};
 use flumen_model::node::limits::Limits;
-use flumen_model::{GroupId, NodeId, Offset, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{NodeId, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -26,7 +26,7 @@ pub struct PartitionReport {
     /// The partition's number.
     pub partition: PartitionNumber,
     /// Its group.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Its shard.
     pub shard: ShardId,
     /// The first offset that it still has.
@@ -113,9 +113,9 @@ pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Li
         }
         add_journal(&mut report, &found.report);
         let journal_dir = shard_spec(data, &superblock, id, limits).journal_spec().dir;
-        add_groups(backend, &mut report, &view, (node, id), found, limits, journal_dir).await;
+        add_partitions(backend, &mut report, &view, (node, id), found, limits, journal_dir).await;
     }
-    report.partitions.sort_by_key(|partition| partition.group);
+    report.partitions.sort_by_key(|partition| partition.raft_group);
     Ok(report)
 }
 
@@ -142,7 +142,7 @@ fn add_journal(report: &mut Report, scan: &ScanReport) {
     }
 }
 
-async fn add_groups<B: IoBackend>(
+async fn add_partitions<B: IoBackend>(
     backend: &B,
     report: &mut Report,
     view: &MetadataView,
@@ -153,20 +153,24 @@ async fn add_groups<B: IoBackend>(
 ) {
     let budget = ReadBudget::new(limits.read_bytes_in_flight_max, limits.read_request_bytes);
     for (topic, partition, replica) in view.partitions_of(node, shard) {
-        let is_here = found.groups.iter().any(|log| log.group() == partition.group);
-        if let Some(lost) = found.traces.lost(partition.group, replica.id, true).filter(|_| !is_here) {
+        let is_here = found.raft_groups.iter().any(|log| log.raft_group() == partition.raft_group);
+        if let Some(lost) = found.traces.lost(partition.raft_group, replica.id, true).filter(|_| !is_here) {
             add_lost(report, topic, (partition, replica), &journal_dir, lost.end);
         }
     }
-    for log in found.groups.iter().filter(|log| !log.group().is_state()) {
+    for log in found.raft_groups.iter().filter(|log| !log.raft_group().is_state()) {
         // A topic that was deleted leaves groups behind until its shard has purged them.
-        let Some((topic, _)) = view.partition(log.group()) else { continue };
+        let Some((topic, _)) = view.partition(log.raft_group()) else { continue };
         let mut partition = partition_report(topic.name.as_str(), shard, log);
         if let Some(segments) = log.segments() {
             let owner = (partition.topic.clone(), partition.partition);
             let mut collector = Collector { owner, damage: &mut report.damage, lost: &mut partition.lost };
             segments.verify_from(backend, &budget, partition.log_start, &mut collector).await;
-            found.unread.get(&log.group()).into_iter().for_each(|damage| collector.damaged(damage.clone()));
+            found
+                .unread
+                .get(&log.raft_group())
+                .into_iter()
+                .for_each(|damage| collector.damaged(damage.clone()));
         }
         note_lost(&mut partition);
         add_known(report, &partition, &journal_dir);
@@ -182,18 +186,18 @@ fn add_lost(
     journal_dir: &Path,
     end: Offset,
 ) {
-    let (name, group) = (topic.name.to_string(), partition.group);
+    let (name, raft_group) = (topic.name.to_string(), partition.raft_group);
     report.damage.push(DamageReport {
         file: journal_dir.to_path_buf(),
         position: 0,
-        what: format!("no file has a checkpoint of group {group}: what the partition held is lost"),
+        what: format!("no file has a checkpoint of group {raft_group}: what the partition held is lost"),
         owner: Some((name.clone(), partition.number)),
     });
     report.partitions.push(PartitionReport {
         topic: name,
         topic_id: topic.id,
         partition: partition.number,
-        group,
+        raft_group,
         shard: replica.shard,
         log_start: Offset(0),
         end: Offset(0),
@@ -220,13 +224,13 @@ fn add_known(report: &mut Report, partition: &PartitionReport, journal_dir: &Pat
     }
 }
 
-fn partition_report<B: IoBackend>(topic: &str, shard: ShardId, log: &Rc<GroupLog<B>>) -> PartitionReport {
+fn partition_report<B: IoBackend>(topic: &str, shard: ShardId, log: &Rc<RaftGroupLog<B>>) -> PartitionReport {
     let state = log.state();
     PartitionReport {
         topic: topic.to_string(),
         topic_id: state.topic,
         partition: state.partition,
-        group: log.group(),
+        raft_group: log.raft_group(),
         shard,
         log_start: state.log_start,
         end: state.next_offset,

@@ -126,7 +126,7 @@ pub(crate) async fn join<B: IoBackend>(
 /// A node that was alone has metadata of its own, which the others would never agree with.
 async fn refuse_used<B: IoBackend>(backend: &B, config: &NodeConfig, superblock: &Superblock) -> Result<()> {
     let spec = shard_spec(&config.data, superblock, ShardId(0), &config.limits);
-    if flumen_engine::inspect(backend, spec).await?.groups.is_empty() {
+    if flumen_engine::inspect(backend, spec).await?.raft_groups.is_empty() {
         return Ok(());
     }
     let message = format!(

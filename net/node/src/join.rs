@@ -11,7 +11,7 @@ use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{Address, Join, Member, MetadataView, NodeState, Reshape};
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Kind, NodeId, Result};
+use flumen_model::{Code, Error, Kind, NodeId, RaftGroupId, Result};
 use flumen_peers::{Identity, Roster, inquire};
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -133,7 +133,7 @@ impl<B: IoBackend> InquiryHandler<B> {
             Some(_) => {}
         }
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
-        Ok(Said::Nodes(match shard.leader_of(GroupId::METADATA) {
+        Ok(Said::Nodes(match shard.leader_of(RaftGroupId::METADATA) {
             Some(_) => Roll::of(&control.view()),
             None => peers.roll_with_discovered(&control.view()),
         }))
@@ -251,7 +251,7 @@ impl<B: IoBackend> Inquirer<B> {
         // Until its new address is committed, it may hear a controller that it cannot reach.
         let recorded = view.node(me).and_then(|own| own.peer_address());
         let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
-        let is_led = shard.leader_of(GroupId::METADATA).is_some() && !doubts && !has_moved;
+        let is_led = shard.leader_of(RaftGroupId::METADATA).is_some() && !doubts && !has_moved;
         // Those who are away may have given this node up, and gone on.
         let others = view.nodes().iter().filter(|node| node.id != me && (!is_led || node.away));
         let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();

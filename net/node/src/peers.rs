@@ -12,7 +12,7 @@ use flumen_engine::metadata::{Address, MetadataView};
 use flumen_engine::{Answer, Peers, Records, Shard, Sources};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_peers::{Asker, Audience, Door, Handoff, Identity, Links, Member, Roster};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::RefCell;
@@ -161,9 +161,9 @@ struct Ear<B: IoBackend> {
 }
 
 impl<B: IoBackend> Audience for Ear<B> {
-    fn hear(&self, group: GroupId, message: Message) {
+    fn hear(&self, raft_group: RaftGroupId, message: Message) {
         if let Some(shard) = self.shard.upgrade() {
-            shard.hear(group, message);
+            shard.hear(raft_group, message);
         }
     }
 
@@ -171,8 +171,8 @@ impl<B: IoBackend> Audience for Ear<B> {
         self.shard.upgrade().iter().for_each(|shard| shard.flush());
     }
 
-    fn lost(&self, group: GroupId, to: ReplicaId, was_snapshot: bool) {
-        self.shard.upgrade().iter().for_each(|shard| shard.lost(group, to, was_snapshot));
+    fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+        self.shard.upgrade().iter().for_each(|shard| shard.lost(raft_group, to, was_snapshot));
     }
 
     fn cut(&self, node: NodeId, there: ShardId, _: bool) {
@@ -199,9 +199,9 @@ struct Answers<B: IoBackend> {
 }
 
 impl<B: IoBackend> Audience for Answers<B> {
-    fn hear(&self, _: GroupId, _: Message) {}
+    fn hear(&self, _: RaftGroupId, _: Message) {}
 
-    fn lost(&self, _: GroupId, _: ReplicaId, _: bool) {}
+    fn lost(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
 
     fn cut(&self, node: NodeId, shard: ShardId, has_left: bool) {
         self.router.upgrade().iter().for_each(|router| router.lose_node((node, shard), has_left));
@@ -218,8 +218,8 @@ struct Mouth<B: IoBackend> {
 }
 
 impl<B: IoBackend> Peers for Mouth<B> {
-    fn send(&self, (node, shard): (NodeId, ShardId), group: GroupId, message: Message) {
-        self.links.send(node, shard, group, [message]);
+    fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
+        self.links.send(node, shard, raft_group, [message]);
     }
 }
 
@@ -238,12 +238,17 @@ impl<B: IoBackend> Copies<B> {
 }
 
 impl<B: IoBackend> Sources for Copies<B> {
-    fn image(&self, at: (NodeId, ShardId), group: GroupId) -> Answer<Bytes> {
-        self.ask(at, GroupImage(group))
+    fn image(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
+        self.ask(at, GroupImage(raft_group))
     }
 
-    fn records(&self, at: (NodeId, ShardId), group: GroupId, range: (Offset, Offset)) -> Answer<Records> {
-        self.ask(at, MissingRecords(group, range))
+    fn records(
+        &self,
+        at: (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> Answer<Records> {
+        self.ask(at, MissingRecords(raft_group, range))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::Handle;
 use flumen_cores::{DeleteRecords, Router};
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
-use flumen_model::{Code, GroupId, NodeId, Offset, ShardId};
+use flumen_model::{Code, NodeId, Offset, RaftGroupId, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Partitions, and up to where their records may go.
-type Taken = Vec<(GroupId, Option<Offset>)>;
+type Taken = Vec<(RaftGroupId, Option<Offset>)>;
 
 /// Does what the head of this file says, until the node is stopped.
 pub(crate) async fn run_queues<B: IoBackend>(
@@ -24,7 +24,7 @@ pub(crate) async fn run_queues<B: IoBackend>(
     control: Rc<Shard<B>>,
     handle: Arc<Handle>,
 ) {
-    let mut done: BTreeMap<GroupId, Offset> = BTreeMap::new();
+    let mut done: BTreeMap<RaftGroupId, Offset> = BTreeMap::new();
     // Of which everything is done.
     let mut finished = None;
     while !handle.is_stopped() {
@@ -38,12 +38,12 @@ pub(crate) async fn run_queues<B: IoBackend>(
         if taken.is_empty() {
             done.clear();
         }
-        taken.retain(|(group, to)| done.get(group) != Some(to));
+        taken.retain(|(raft_group, to)| done.get(raft_group) != Some(to));
         finished = taken.is_empty().then_some(version);
         let mut by_place: BTreeMap<(NodeId, ShardId), Taken> = BTreeMap::new();
-        for (group, to) in taken {
-            if let Some(place) = router.place_of(&view, group) {
-                by_place.entry(place).or_default().push((group, Some(to)));
+        for (raft_group, to) in taken {
+            if let Some(place) = router.place_of(&view, raft_group) {
+                by_place.entry(place).or_default().push((raft_group, Some(to)));
             }
         }
         for ((node, shard), records) in by_place {
@@ -51,10 +51,10 @@ pub(crate) async fn run_queues<B: IoBackend>(
             let Ok(starts) = router.ask_at(node, shard, DeleteRecords(records.clone())).await else {
                 continue;
             };
-            for ((group, to), start) in records.into_iter().zip(starts) {
+            for ((raft_group, to), start) in records.into_iter().zip(starts) {
                 match start {
                     Err(error) if error.code != Code::OffsetOutOfRange => {}
-                    _ => drop(done.insert(group, to.expect("each has an offset"))),
+                    _ => drop(done.insert(raft_group, to.expect("each has an offset"))),
                 }
             }
         }

@@ -51,7 +51,7 @@ pub async fn accept<B: IoBackend>(
         let message = "this directory belongs to a node of a cluster: the others have what is lost here, so nothing is given up";
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let (group, home) = (place.group, place.shard());
+    let (raft_group, home) = (place.raft_group, place.shard());
     // The node's configuration is not known here, and may keep for ever what the house's default would delete meanwhile.
     let topic_defaults = TopicSettings::default().altered([("retention.ms", "-1")])?;
     let config = ShardConfig {
@@ -65,7 +65,7 @@ pub async fn accept<B: IoBackend>(
     shard.start(|error| tracing::error!(%error, "the repair failed"));
     // A partition whose whole state is lost has its place once the shard knows that it should be there.
     let accepted = match shard.follow(view).await {
-        Ok(()) => shard.accept_loss(group).await,
+        Ok(()) => shard.accept_loss(raft_group).await,
         Err(error) => Err(error),
     };
     shard.close();

@@ -88,7 +88,8 @@ impl<B: IoBackend> RetentionTask<B> {
 
     /// Computes the policy, sends it to the shards and stores its inputs.
     async fn publish(&mut self) -> ClusterTime {
-        let (backend, members, next) = (self.shard.backend(), self.members(), self.shard.view().next_group());
+        let (backend, members, next) =
+            (self.shard.backend(), self.members(), self.shard.view().next_raft_group());
         let policy = self.with(|coordinator| {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });

@@ -94,9 +94,9 @@ async fn copies_in(backend: &MemBackend, data: &Path, limits: &Limits) -> Result
         if id.0 == 0 {
             view = found.view;
         }
-        for log in found.groups.iter().filter(|log| !log.group().is_state()) {
+        for log in found.raft_groups.iter().filter(|log| !log.raft_group().is_state()) {
             let (mut next, end) = (log.log_start(), log.high_watermark());
-            let (topic, partition) = (view.partition(log.group()), log.state().partition);
+            let (topic, partition) = (view.partition(log.raft_group()), log.state().partition);
             let topic = topic.map_or_else(String::new, |(topic, _)| topic.name.to_string());
             let mut copy = Copy { topic, partition, log_start: next, batches: Vec::new() };
             let segments = log.segments().expect("a partition has segments");

@@ -184,9 +184,9 @@ fn times_out_of_a_topics_bounds_are_refused_with_kafkas_code_and_a_sentence() {
                 }
             }
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.groups("plain").await[0];
+            let raft_group = asker.groups("plain").await[0];
             let batch = batch(&[now * 1000], 1, Compression::None);
-            let request = wire::ProduceRequest { group, acks: wire::Acks::Quorum, batch };
+            let request = wire::ProduceRequest { group: raft_group, acks: wire::Acks::Quorum, batch };
             assert_eq!(asker.ask(&request).await.unwrap_err().code, Code::InvalidTimestamp);
         },
     );
@@ -340,9 +340,9 @@ fn a_worker_is_told_of_a_record_that_its_frames_cannot_hold_and_then_gets_what_l
 /// Reads the batches 0 and 2, and learns why 1 does not come.
 async fn read_around(backend: &MemBackend) {
     let asker = Asker::connect(backend, 0).await;
-    let group = asker.groups("large").await[0];
+    let raft_group = asker.groups("large").await[0];
     let subscribe = |handle, offset| wire::SubscribeRequest {
-        group,
+        group: raft_group,
         handle,
         offset: Offset(offset),
         credit_bytes: 64 << 20,
@@ -360,7 +360,7 @@ async fn read_around(backend: &MemBackend) {
     assert_eq!((handle, error.code), (1, Code::BatchTooLarge));
     assert!(error.message.contains("offset 1 ") && error.message.contains("Kafka client"), "{error}");
     let fetch = |offset| wire::FetchRequest {
-        group,
+        group: raft_group,
         offset: Offset(offset),
         bytes_max: 8 << 20,
         wait_ms: 0,

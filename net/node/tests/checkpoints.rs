@@ -29,8 +29,8 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         |machine| machine,
         move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            for group in asker.create("quiet", partitions).await {
-                asker.produce(group, &[&"x".repeat(record_bytes)]).await.unwrap();
+            for raft_group in asker.create("quiet", partitions).await {
+                asker.produce(raft_group, &[&"x".repeat(record_bytes)]).await.unwrap();
             }
             let (busy, large) = (asker.create("busy", 1).await[0], "x".repeat(256 << 10));
             for _ in 0..128 {
@@ -48,8 +48,8 @@ fn journal_files_with(partitions: u32, record_bytes: usize) -> usize {
         |machine| machine,
         move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            for group in asker.groups("quiet").await {
-                assert_eq!(asker.read_all(group, 0).await.unwrap()[0].1.len(), record_bytes);
+            for raft_group in asker.groups("quiet").await {
+                assert_eq!(asker.read_all(raft_group, 0).await.unwrap()[0].1.len(), record_bytes);
             }
         },
     );

@@ -11,7 +11,7 @@ use common::*;
 use flumen_io::IoBackend;
 use flumen_io::mem::{Chance, DiskFaults, Faults, MemMachine, MemWorld};
 use flumen_model::node::limits::Limits;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_node::simulated::check;
 use flumen_wire::*;
 use packed::{formatted, pack, unpacked};
@@ -25,7 +25,7 @@ use std::time::Duration;
 const DATA: &str = "/data";
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn create(asker: &Asker, name: &str, partitions: u32) -> Vec<GroupId> {
+async fn create(asker: &Asker, name: &str, partitions: u32) -> Vec<RaftGroupId> {
     let settings = [("retention.ms", "-1"), ("segment.bytes", "262144")];
     let settings = settings.map(|(key, value)| (key.to_string(), value.to_string())).to_vec();
     asker.ask(&CreateTopicRequest { name: name.into(), partitions, settings }).await.unwrap();
@@ -39,17 +39,17 @@ fn large(number: u64, bytes: usize) -> String {
     value
 }
 
-async fn fill(asker: &Asker, group: GroupId, from: u64, count: u64, bytes: usize) {
+async fn fill(asker: &Asker, raft_group: RaftGroupId, from: u64, count: u64, bytes: usize) {
     for number in from..from + count {
-        assert_eq!(asker.produce(group, &[&large(number, bytes)]).await, Ok(Offset(number)));
+        assert_eq!(asker.produce(raft_group, &[&large(number, bytes)]).await, Ok(Offset(number)));
     }
 }
 
 /// All records of a group that [`fill`] wrote, in full.
-async fn is_whole(asker: &Asker, group: GroupId, count: u64, bytes: usize) {
-    let read = asker.read_all(group, 0).await.unwrap();
+async fn is_whole(asker: &Asker, raft_group: RaftGroupId, count: u64, bytes: usize) {
+    let read = asker.read_all(raft_group, 0).await.unwrap();
     let expected = (0..count).map(|number| (number, large(number, bytes)));
-    assert!(read.into_iter().eq(expected), "group {group} has all that was acked and nothing else");
+    assert!(read.into_iter().eq(expected), "group {raft_group} has all that was acked and nothing else");
 }
 
 fn is_in(path: &Path, folder: &str) -> bool {
@@ -123,7 +123,7 @@ fn delete_under_load(packed: &[u8], seed: u64) -> bool {
         let topics = asker.ask(&MetadataRequest { topics: vec!["doomed".into()] }).await.unwrap().topics;
         let topic = topics[0].id.to_string();
         let kept = asker.groups("kept").await[0];
-        let writers = [doomed[0], doomed[1], kept].map(|group| load(&backend, group));
+        let writers = [doomed[0], doomed[1], kept].map(|raft_group| load(&backend, raft_group));
         let (asked, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let watched = backend.spawn(watch(backend.clone(), topic, asked.clone(), done.clone()));
         backend.sleep(Duration::from_micros(4_000 + seed * 777)).await;
@@ -153,7 +153,7 @@ const BEFORE: u64 = 9;
 const LOAD: u64 = 40;
 
 /// Writes with several batches on the way until the topic is gone or all is written; counts what is acked.
-fn load(backend: &MemHost, group: GroupId) -> Arc<AtomicU64> {
+fn load(backend: &MemHost, raft_group: RaftGroupId) -> Arc<AtomicU64> {
     let acked = Arc::new(AtomicU64::new(BEFORE));
     let (count, backend) = (acked.clone(), backend.clone());
     let own = backend.clone();
@@ -162,7 +162,8 @@ fn load(backend: &MemHost, group: GroupId) -> Arc<AtomicU64> {
         for first in (BEFORE..BEFORE + LOAD).step_by(4) {
             for number in first..first + 4 {
                 let value = large(number, BYTES);
-                let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value]) };
+                let produce =
+                    ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&[&value]) };
                 asker.send(request(number as u32, &produce)).await;
             }
             for _ in 0..4 {
@@ -201,8 +202,8 @@ fn two_topics() -> Vec<u8> {
         let asker = Asker::connect(&backend, 0).await;
         let doomed = create(&asker, "doomed", 2).await;
         let kept = create(&asker, "kept", 1).await;
-        for group in doomed.into_iter().chain(kept) {
-            fill(&asker, group, 0, BEFORE, BYTES).await;
+        for raft_group in doomed.into_iter().chain(kept) {
+            fill(&asker, raft_group, 0, BEFORE, BYTES).await;
         }
     });
     pack(&world, Path::new(DATA))
@@ -240,8 +241,8 @@ fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
         is_whole(&asker, asker.groups("kept").await[0], BEFORE, BYTES).await;
         let doomed = asker.groups("doomed").await;
         told.store(doomed.is_empty(), Ordering::Relaxed);
-        for group in doomed {
-            is_whole(&asker, group, BEFORE, BYTES).await;
+        for raft_group in doomed {
+            is_whole(&asker, raft_group, BEFORE, BYTES).await;
         }
         backend.sleep(SECOND).await;
     };

@@ -9,7 +9,7 @@ use common::*;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_node::NodeConfig;
 use flumen_wire::{CommitPositionsRequest, CreateTopicRequest, Position, TrimRequest};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PARTITIONS: u32 = 20;
 const VALUE_BYTES: usize = 70_000;
 
 /// A topic whose records stay, though they are old.
-async fn create(asker: &Asker) -> Vec<GroupId> {
+async fn create(asker: &Asker) -> Vec<RaftGroupId> {
     let settings = vec![("retention.ms".into(), "-1".into())];
     let request = CreateTopicRequest { name: "orders".into(), partitions: PARTITIONS, settings };
     asker.ask(&request).await.unwrap();
@@ -28,16 +28,16 @@ async fn create(asker: &Asker) -> Vec<GroupId> {
 }
 
 /// One large record for each partition.
-async fn produce(asker: &Asker, groups: &[GroupId]) {
+async fn produce(asker: &Asker, groups: &[RaftGroupId]) {
     let value = "x".repeat(VALUE_BYTES);
-    for group in groups {
-        asker.produce(*group, &[&value]).await.unwrap();
+    for raft_group in groups {
+        asker.produce(*raft_group, &[&value]).await.unwrap();
     }
 }
 
-async fn assert_records(asker: &Asker, groups: &[GroupId], count: usize) {
-    for group in groups {
-        let read = asker.read_all(*group, 0).await.unwrap();
+async fn assert_records(asker: &Asker, groups: &[RaftGroupId], count: usize) {
+    for raft_group in groups {
+        let read = asker.read_all(*raft_group, 0).await.unwrap();
         assert_eq!(read.len(), count);
         assert!(read.iter().all(|(_, value)| value.len() == VALUE_BYTES));
     }
@@ -82,8 +82,8 @@ fn a_partition_that_cannot_be_read_for_want_of_a_descriptor_is_read_later_and_ne
         backend.sleep(2 * SECOND).await;
         backend.world().set_descriptors_max(0);
         let mut refused = 0;
-        for group in &groups {
-            if let Err(error) = asker.read_all(*group, 0).await {
+        for raft_group in &groups {
+            if let Err(error) = asker.read_all(*raft_group, 0).await {
                 assert_eq!(error.code, Code::ReadFailed, "{error}");
                 refused += 1;
             }

@@ -133,11 +133,12 @@ fn a_group_of_any_name_can_be_read_and_moved_natively_and_no_new_subscription_ge
     const NAME: &str = "billing/eu:1 @home";
     on_a_node(false, |backend| async move {
         let native = Asker::connect(&backend, 0).await;
-        let group = native.create("orders", 1).await[0];
+        let raft_group = native.create("orders", 1).await[0];
         let client = Client::connect(&backend, KAFKA).await;
         assert_eq!(client.commit(NAME, "", 1).await, [codes::NONE]);
         assert_eq!(native.ask(&ListSubscriptionsRequest {}).await.unwrap().names, [NAME]);
-        let position = Position { group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
+        let position =
+            Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: String::new() };
         let reset = |name: &str| CommitPositionsRequest {
             subscription: name.to_owned(),
             positions: vec![position.clone()],

@@ -66,13 +66,13 @@ fn fetch(topic: &str, partitions: i32, wait_ms: i32) -> FetchRequest {
 fn one_log_has_two_faces_and_the_same_bytes() {
     on_a_node(|backend| async move {
         let (native, kafka) = (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
-        let group = native.create("faces", 1).await[0];
+        let raft_group = native.create("faces", 1).await[0];
         let native = Asker::connect(&backend, 0).await;
-        let owner = match native.produce(group, &["native"]).await {
+        let owner = match native.produce(raft_group, &["native"]).await {
             Ok(_) => native,
             Err(_) => {
                 let other = Asker::connect(&backend, 1).await;
-                other.produce(group, &["native"]).await.unwrap();
+                other.produce(raft_group, &["native"]).await.unwrap();
                 other
             }
         };
@@ -85,7 +85,7 @@ fn one_log_has_two_faces_and_the_same_bytes() {
         let records = fetched.responses[0].partitions[0].records.clone().unwrap();
         assert_eq!(values_of(&records), [(0, "native".to_owned()), (1, "kafka".to_owned())]);
         let request = flumen_wire::FetchRequest {
-            group,
+            group: raft_group,
             offset: flumen_model::Offset(0),
             bytes_max: 1 << 20,
             wait_ms: 0,

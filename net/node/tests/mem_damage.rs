@@ -60,18 +60,24 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
     for seed in [2, 3] {
         run_one(&world, seed, |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.groups("orders").await[0];
-            let read = asker.read_all(group, 0).await;
+            let raft_group = asker.groups("orders").await[0];
+            let read = asker.read_all(raft_group, 0).await;
             let read = read.expect_err("a reader is told at the damage, not that it is at the end");
             assert_eq!(read.code, Code::Corrupt);
-            let fetch =
-                FetchRequest { group, offset: Offset(0), bytes_max: 1 << 20, wait_ms: 0, bytes_min: 0 };
+            let fetch = FetchRequest {
+                group: raft_group,
+                offset: Offset(0),
+                bytes_max: 1 << 20,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
             let served = values_of(&asker.ask(&fetch).await.unwrap().batches);
             assert_eq!(served.len(), 20, "what is before the damage is served");
-            assert_eq!(asker.produce(group, &["more"]).await.unwrap_err().code, Code::Corrupt);
+            assert_eq!(asker.produce(raft_group, &["more"]).await.unwrap_err().code, Code::Corrupt);
             let other = asker.groups("other").await[0];
             assert!(asker.produce(other, &["more"]).await.is_ok());
-            let state = asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].clone();
+            let state =
+                asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
             assert_eq!((state.state, state.damaged_from), (GroupState::Damaged, Some(Offset(20))));
         });
     }
@@ -89,9 +95,9 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
     assert_eq!(again.unwrap_err().code, Code::InvalidRequest, "there is nothing left to accept");
     run_one(&world, 6, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.groups("orders").await[0];
-        assert_eq!(asker.produce(group, &["after"]).await, Ok(Offset(30)));
-        let read = asker.read_all(group, 0).await.unwrap();
+        let raft_group = asker.groups("orders").await[0];
+        assert_eq!(asker.produce(raft_group, &["after"]).await, Ok(Offset(30)));
+        let read = asker.read_all(raft_group, 0).await.unwrap();
         let offsets: Vec<u64> = read.iter().map(|(offset, _)| *offset).collect();
         let expected: Vec<u64> = (0..20).chain(21..31).collect();
         assert_eq!(offsets, expected, "only the damaged record is gone");
@@ -111,11 +117,11 @@ fn a_reader_of_the_lost_end_of_a_log_skips_nothing_after_a_repair() {
             .unwrap();
         run_one(&world, 4, |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.groups("orders").await[0];
-            assert_eq!(asker.read_all(group, 30).await, Ok(Vec::new()));
-            let first = asker.produce(group, &["a", "b"]).await.unwrap().0;
+            let raft_group = asker.groups("orders").await[0];
+            assert_eq!(asker.read_all(raft_group, 30).await, Ok(Vec::new()));
+            let first = asker.produce(raft_group, &["a", "b"]).await.unwrap().0;
             assert_eq!(
-                asker.read_all(group, 30).await,
+                asker.read_all(raft_group, 30).await,
                 Ok(vec![(first, "a".into()), (first + 1, "b".into())])
             );
         });
@@ -170,8 +176,8 @@ fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing
             move |backend| async move {
                 Asker::connect(&backend, 0).await.create(name, 2).await;
                 let asker = Asker::connect(&backend, 1).await;
-                let group = asker.groups(name).await[1];
-                assert_eq!(asker.produce(group, &[name]).await, Ok(Offset(0)));
+                let raft_group = asker.groups(name).await[1];
+                assert_eq!(asker.produce(raft_group, &[name]).await, Ok(Offset(0)));
             },
         )
     };
@@ -195,8 +201,8 @@ fn a_node_whose_newest_metadata_are_lost_refuses_to_start_and_lets_go_of_nothing
         |machine| machine,
         |backend| async move {
             let asker = Asker::connect(&backend, 1).await;
-            let group = asker.groups("second").await[1];
-            assert_eq!(asker.read_all(group, 0).await, Ok(vec![(0, "second".to_string())]));
+            let raft_group = asker.groups("second").await[1];
+            assert_eq!(asker.read_all(raft_group, 0).await, Ok(vec![(0, "second".to_string())]));
         },
     );
 }

@@ -6,13 +6,14 @@ mod common;
 
 use common::*;
 use flumen_io::mem::MemWorld;
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_wire::*;
 
 const SUBSCRIPTION: &str = "who-keeps-its-place";
 
-fn commit(group: GroupId, offset: u64) -> CommitPositionsRequest {
-    let position = Position { group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
+fn commit(raft_group: RaftGroupId, offset: u64) -> CommitPositionsRequest {
+    let position =
+        Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
     CommitPositionsRequest { subscription: SUBSCRIPTION.into(), positions: vec![position] }
 }
 
@@ -33,10 +34,10 @@ fn damaged_positions_are_refused_and_every_topic_is_served() {
     let world = MemWorld::new();
     let filled = |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.create("orders", 1).await[0];
+        let raft_group = asker.create("orders", 1).await[0];
         for number in 0..5 {
-            asker.produce(group, &["one"]).await.unwrap();
-            asker.ask(&commit(group, number)).await.unwrap();
+            asker.produce(raft_group, &["one"]).await.unwrap();
+            asker.ask(&commit(raft_group, number)).await.unwrap();
         }
     };
     run_one(&world, 1, filled);
@@ -45,12 +46,12 @@ fn damaged_positions_are_refused_and_every_topic_is_served() {
     for seed in [2, 3] {
         let asks = move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.groups("orders").await[0];
-            assert!(asker.produce(group, &["more"]).await.is_ok());
+            let raft_group = asker.groups("orders").await[0];
+            assert!(asker.produce(raft_group, &["more"]).await.is_ok());
             let fetch = FetchPositionsRequest { subscription: SUBSCRIPTION.into() };
             assert_eq!(asker.ask(&fetch).await.unwrap_err().code, Code::Corrupt);
             assert_eq!(asker.ask(&ListSubscriptionsRequest {}).await.unwrap_err().code, Code::Corrupt);
-            assert_eq!(asker.ask(&commit(group, 1)).await.unwrap_err().code, Code::Corrupt);
+            assert_eq!(asker.ask(&commit(raft_group, 1)).await.unwrap_err().code, Code::Corrupt);
             let name = format!("made-in-life-{seed}");
             asker.create(&name, 1).await;
             asker.ask(&DeleteTopicRequest { name }).await.expect("positions are not needed for that");

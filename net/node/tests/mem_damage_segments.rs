@@ -8,7 +8,7 @@ use common::*;
 use flumen_io::IoBackend;
 use flumen_io::mem::{DiskOp, MemMachine, MemWorld};
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES, Limits};
-use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result};
+use flumen_model::{Code, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_node::check::Report;
 use flumen_node::simulated::{accept_loss, check};
 use flumen_wire::*;
@@ -108,7 +108,7 @@ fn repair(world: &MemWorld, seed: u64) -> Result<Vec<(Offset, Offset)>> {
 fn run<F>(
     world: &MemWorld,
     seed: u64,
-    client: impl FnOnce(MemHost, Rc<Asker>, GroupId, GroupId) -> F + Send + 'static,
+    client: impl FnOnce(MemHost, Rc<Asker>, RaftGroupId, RaftGroupId) -> F + Send + 'static,
 ) where
     F: Future<Output = ()> + 'static,
 {
@@ -126,18 +126,18 @@ fn run<F>(
     );
 }
 
-async fn fetch(asker: &Asker, group: GroupId, offset: u64) -> Result<Vec<(u64, String)>> {
+async fn fetch(asker: &Asker, raft_group: RaftGroupId, offset: u64) -> Result<Vec<(u64, String)>> {
     let offset = Offset(offset);
-    let request = FetchRequest { group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
+    let request = FetchRequest { group: raft_group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
     Ok(values_of(&asker.ask(&request).await?.batches))
 }
 
 /// Reads from an offset until an error; what was served, and where the error was met.
-async fn read_up(asker: &Asker, group: GroupId) -> (Vec<(u64, String)>, Option<(u64, Code)>) {
+async fn read_up(asker: &Asker, raft_group: RaftGroupId) -> (Vec<(u64, String)>, Option<(u64, Code)>) {
     let mut served: Vec<(u64, String)> = Vec::new();
     loop {
         let next = served.last().map_or(0, |last| last.0 + 1);
-        match fetch(asker, group, next).await {
+        match fetch(asker, raft_group, next).await {
             Ok(values) if values.is_empty() => return (served, None),
             Ok(values) => served.extend(values),
             Err(error) => return (served, Some((next, error.code))),

@@ -74,15 +74,15 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
             let log = acked.clone();
             let client = move |backend: MemHost| async move {
                 let asker = Asker::connect(&backend, 0).await;
-                let group = match asker.groups("orders").await.first() {
-                    Some(group) => *group,
+                let raft_group = match asker.groups("orders").await.first() {
+                    Some(raft_group) => *raft_group,
                     None => asker.create("orders", 1).await[0],
                 };
-                let read = asker.read_all(group, 0).await.unwrap();
+                let read = asker.read_all(raft_group, 0).await.unwrap();
                 check_prefix(&log.lock().unwrap(), &read);
                 for number in 0..200 {
                     let value = format!("{round}/{number}");
-                    let offset = asker.produce(group, &[&value]).await.unwrap();
+                    let offset = asker.produce(raft_group, &[&value]).await.unwrap();
                     log.lock().unwrap().push((offset.0, value));
                 }
             };
@@ -101,8 +101,8 @@ fn acked_records_survive_a_kill_at_any_moment_and_nothing_else_appears() {
         let log = acked.clone();
         run_one(&world, seed, move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            if let Some(group) = asker.groups("orders").await.first() {
-                let read = asker.read_all(*group, 0).await.unwrap();
+            if let Some(raft_group) = asker.groups("orders").await.first() {
+                let read = asker.read_all(*raft_group, 0).await.unwrap();
                 check_prefix(&log.lock().unwrap(), &read);
             } else {
                 assert!(log.lock().unwrap().is_empty(), "a topic with acked records is gone");
@@ -131,12 +131,13 @@ fn push_brings_every_record_in_order_within_its_credit() {
         |machine| machine,
         |backend| async move {
             let producer = Asker::connect(&backend, 0).await;
-            let group = producer.create("orders", 1).await[0];
+            let raft_group = producer.create("orders", 1).await[0];
             for number in 0..50 {
-                producer.produce(group, &[&format!("early {number}")]).await.unwrap();
+                producer.produce(raft_group, &[&format!("early {number}")]).await.unwrap();
             }
             let subscriber = Asker::connect(&backend, 0).await;
-            let request = SubscribeRequest { group, handle: 9, offset: Offset(10), credit_bytes: 500 };
+            let request =
+                SubscribeRequest { group: raft_group, handle: 9, offset: Offset(10), credit_bytes: 500 };
             let reply = subscriber.ask(&request).await.unwrap();
             assert_eq!((reply.offset, reply.high_watermark), (Offset(10), Offset(50)));
             let mut got: Vec<(u64, String)> = Vec::new();
@@ -144,7 +145,7 @@ fn push_brings_every_record_in_order_within_its_credit() {
             while got.len() < 140 {
                 if got.len() == 40 {
                     for number in 0..100 {
-                        producer.produce(group, &[&format!("late {number}")]).await.unwrap();
+                        producer.produce(raft_group, &[&format!("late {number}")]).await.unwrap();
                     }
                 }
                 for (handle, body) in subscriber.take_pushes().await {
@@ -177,7 +178,7 @@ fn a_deleted_topic_is_gone_and_its_successor_starts_empty() {
         asker.ask(&DeleteTopicRequest { name: "orders".into() }).await.unwrap();
         assert_eq!(asker.produce(old[0], &["late"]).await.unwrap_err().code, Code::UnknownTopic);
         let new = asker.create("orders", 2).await;
-        assert!(new.iter().all(|group| !old.contains(group)), "group ids are never used again");
+        assert!(new.iter().all(|raft_group| !old.contains(raft_group)), "group ids are never used again");
         assert_eq!(asker.read_all(new[0], 0).await.unwrap(), []);
         backend.sleep(Duration::from_millis(200)).await;
     });
@@ -201,16 +202,20 @@ fn positions_are_committed_through_any_core_and_kept() {
             |machine| machine,
             move |backend| async move {
                 let control = Asker::connect(&backend, 0).await;
-                let group = match control.groups("orders").await.first() {
-                    Some(group) => *group,
+                let raft_group = match control.groups("orders").await.first() {
+                    Some(raft_group) => *raft_group,
                     None => control.create("orders", 1).await[0],
                 };
                 let fetch = FetchPositionsRequest { subscription: "s".into() };
                 let before = control.ask(&fetch).await.map(|reply| reply.positions[0].offset.0);
                 assert_eq!(before.unwrap_or(0), round - 1);
                 let other = Asker::connect(&backend, 1).await;
-                let position =
-                    Position { group, offset: Offset(round), leader_epoch: 0, metadata: String::new() };
+                let position = Position {
+                    group: raft_group,
+                    offset: Offset(round),
+                    leader_epoch: 0,
+                    metadata: String::new(),
+                };
                 let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
                 other.ask(&commit).await.unwrap();
                 let after = control.ask(&fetch).await.unwrap().positions;
@@ -237,15 +242,15 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
             };
             let value = "x".repeat(value_bytes);
             let (process, client) = start().await;
-            let group = client.create("orders", 1).await[0];
+            let raft_group = client.create("orders", 1).await[0];
             for _ in 0..3 {
-                client.produce(group, &[&value]).await.unwrap();
+                client.produce(raft_group, &[&value]).await.unwrap();
                 backend.sleep(Duration::from_millis(100)).await;
             }
             let write_error = Chance::per_million(1_000_000).at_most(1).on(&[path]);
             let disk = DiskFaults { page_cache: true, write_error, ..DiskFaults::default() };
             machine.world().set_faults(Faults { disk, ..Faults::default() });
-            let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&[&value]) };
+            let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&[&value]) };
             client.send(raw::request(0, &produce)).await;
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(machine.world().fired()["write_error"], 1);
@@ -253,11 +258,11 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
             process.ended().await;
 
             let (_, client) = start().await;
-            client.produce(group, &["acked after the restart"]).await.unwrap();
-            let before = client.read_all(group, 0).await.unwrap();
+            client.produce(raft_group, &["acked after the restart"]).await.unwrap();
+            let before = client.read_all(raft_group, 0).await.unwrap();
             machine.cut_power();
             let (_, client) = start().await;
-            assert!(client.read_all(group, 0).await == Ok(before), "{path}, {value_bytes} bytes");
+            assert!(client.read_all(raft_group, 0).await == Ok(before), "{path}, {value_bytes} bytes");
         };
         cluster.run(value_bytes as u64, script).unwrap();
         cluster.scrap();

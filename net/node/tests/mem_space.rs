@@ -7,7 +7,7 @@ use common::*;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::node::limits::Limits;
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_node::NodeConfig;
 use flumen_wire::*;
 use std::path::Path;
@@ -22,27 +22,34 @@ fn a_full_disk_refuses_records_while_reads_deletes_and_positions_go_on() {
     world.set_space_limit(Some(used + 1024 * 1024));
     run_one(&world, 2, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.groups("orders").await[0];
+        let raft_group = asker.groups("orders").await[0];
         backend.sleep(Duration::from_secs(2)).await;
-        assert_eq!(asker.produce(group, &["more"]).await.unwrap_err().code, Code::DiskFull);
-        assert_eq!(asker.read_all(group, 0).await.unwrap().len(), 20);
-        let position = Position { group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
+        assert_eq!(asker.produce(raft_group, &["more"]).await.unwrap_err().code, Code::DiskFull);
+        assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len(), 20);
+        let position =
+            Position { group: raft_group, offset: Offset(5), leader_epoch: 0, metadata: String::new() };
         let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
         asker.ask(&commit).await.unwrap();
-        asker.ask(&TrimRequest { group, before_offset: Offset(3) }).await.unwrap();
+        asker.ask(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
         asker.ask(&DeleteTopicRequest { name: "other".into() }).await.unwrap();
-        let state = asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].clone();
+        let state = asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
         assert_eq!((state.state, state.log_start), (GroupState::Full, Offset(3)));
     });
     world.set_space_limit(None);
     run_one(&world, 3, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.groups("orders").await[0];
-        assert_eq!(asker.produce(group, &["more"]).await, Ok(Offset(20)));
-        assert_eq!(asker.read_all(group, 3).await.unwrap().len(), 18);
+        let raft_group = asker.groups("orders").await[0];
+        assert_eq!(asker.produce(raft_group, &["more"]).await, Ok(Offset(20)));
+        assert_eq!(asker.read_all(raft_group, 3).await.unwrap().len(), 18);
         assert_eq!(
             asker
-                .ask(&FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 })
+                .ask(&FetchRequest {
+                    group: raft_group,
+                    offset: Offset(0),
+                    bytes_max: 1,
+                    wait_ms: 0,
+                    bytes_min: 0
+                })
                 .await
                 .unwrap_err()
                 .code,
@@ -50,7 +57,7 @@ fn a_full_disk_refuses_records_while_reads_deletes_and_positions_go_on() {
         );
         let positions =
             asker.ask(&FetchPositionsRequest { subscription: "s".into() }).await.unwrap().positions;
-        assert_eq!((positions[0].group, positions[0].offset), (group, Offset(5)));
+        assert_eq!((positions[0].group, positions[0].offset), (raft_group, Offset(5)));
     });
 }
 
@@ -77,9 +84,9 @@ fn only_a_reserve() -> NodeConfig {
 }
 
 /// Produces until a record is refused; how many were acked.
-async fn until_refused(asker: &Asker<MemHost>, group: GroupId, value: &str) -> u64 {
+async fn until_refused(asker: &Asker<MemHost>, raft_group: RaftGroupId, value: &str) -> u64 {
     for acked in 0..10_000 {
-        match asker.produce(group, &[value]).await {
+        match asker.produce(raft_group, &[value]).await {
             Ok(_) => {}
             Err(error) => {
                 assert_eq!(error.code, Code::DiskFull, "{error}");
@@ -115,23 +122,23 @@ fn without_room_to_spread_the_reserve_is_given_back_and_records_are_taken_once_i
 
     world.set_space_limit(Some(world.files().iter().map(|(_, bytes)| bytes).sum()));
     life(&world, 2, |backend, asker| async move {
-        let group = asker.groups("orders").await[0];
-        let acked = until_refused(&asker, group, &value()).await;
+        let raft_group = asker.groups("orders").await[0];
+        let acked = until_refused(&asker, raft_group, &value()).await;
         assert!(acked > 0, "the journal has room");
         // Before retention looks: these records are old, and would go and make room.
         backend.sleep(Duration::from_secs(3)).await;
-        let error = asker.produce(group, &[&value()]).await.unwrap_err();
+        let error = asker.produce(raft_group, &[&value()]).await.unwrap_err();
         assert_eq!(error.code, Code::DiskFull, "there is room, but it is the reserve's");
-        assert_eq!(asker.read_all(group, 0).await.unwrap().len() as u64, acked);
+        assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, acked);
     });
     assert_eq!(reserve(&world), None, "spreading has it");
     assert!(spread(&world) > 0, "the batches lie in a segment");
 
     world.set_space_limit(None);
     life(&world, 3, |backend, asker| async move {
-        let group = asker.groups("orders").await[0];
+        let raft_group = asker.groups("orders").await[0];
         backend.sleep(Duration::from_secs(3)).await;
-        asker.produce(group, &[&value()]).await.unwrap();
+        asker.produce(raft_group, &[&value()]).await.unwrap();
     });
     assert_eq!(reserve(&world), Some(Limits::simulation().disk_reserve_bytes));
 }
@@ -144,8 +151,8 @@ fn a_node_that_finds_its_reserve_whole_takes_records_though_a_second_one_would_n
     world.set_space_limit(Some(used + Limits::simulation().disk_refuse_bytes + 64 * 1024));
     run_one(&world, 2, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.groups("orders").await[0];
+        let raft_group = asker.groups("orders").await[0];
         backend.sleep(Duration::from_secs(3)).await;
-        assert_eq!(asker.produce(group, &["more"]).await, Ok(Offset(3)));
+        assert_eq!(asker.produce(raft_group, &["more"]).await, Ok(Offset(3)));
     });
 }

@@ -6,7 +6,7 @@ mod common;
 
 use common::*;
 use flumen_io::mem::MemWorld;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_wire::*;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::rc::Rc;
@@ -46,13 +46,13 @@ fn batch_of(records: usize) -> bytes::Bytes {
 async fn allocations(
     asker: &Rc<Asker>,
     pushed: &Rc<Asker>,
-    group: GroupId,
+    raft_group: RaftGroupId,
     records: usize,
     batches: u64,
 ) -> u64 {
     let batch = batch_of(records);
     // The frames are built before the count: the client's work is not the node's.
-    let request = ProduceRequest { group, acks: Acks::Quorum, batch };
+    let request = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch };
     for _ in 0..16 {
         asker.ask(&request).await.unwrap();
         pushed.take_pushes().await;
@@ -79,16 +79,17 @@ fn a_record_costs_no_allocation_on_produce_and_push_and_a_batch_a_small_number()
         |machine| machine,
         move |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.create("orders", 1).await[0];
+            let raft_group = asker.create("orders", 1).await[0];
             let pushed = Asker::connect(&backend, 0).await;
-            let subscribe = SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 };
+            let subscribe =
+                SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 };
             pushed.ask(&subscribe).await.unwrap();
             for records in [1, 64] {
                 let credit = CreditRequest { handle: 1, credit_bytes: 1 << 20 };
                 let mut frame = bytes::BytesMut::new();
                 encode_request(0, &credit, &mut frame).unwrap();
                 pushed.send(frame.freeze()).await;
-                let count = allocations(&asker, &pushed, group, records, BATCHES).await;
+                let count = allocations(&asker, &pushed, raft_group, records, BATCHES).await;
                 out.lock().unwrap().push(count);
             }
         },
@@ -121,8 +122,9 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
             let mut sent = 0;
             let mut cached_max = 0;
             while sent < 10 * cache {
-                for group in &groups {
-                    let request = ProduceRequest { group: *group, acks: Acks::Quorum, batch: batch.clone() };
+                for raft_group in &groups {
+                    let request =
+                        ProduceRequest { group: *raft_group, acks: Acks::Quorum, batch: batch.clone() };
                     asker.ask(&request).await.unwrap();
                     sent += batch.len() as u64;
                 }
@@ -134,9 +136,9 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
             // The bound: the cache, what each partition may have before it is spread, and what one flush brings.
             let bound = cache + 4 * config(1).limits.spread_bytes as u64 + 256 * 1024;
             assert!(cached_max <= bound, "{cached_max} bytes cached, {bound} allowed");
-            for group in groups {
+            for raft_group in groups {
                 assert_eq!(
-                    asker.read_all(group, 0).await.unwrap().len() as u64,
+                    asker.read_all(raft_group, 0).await.unwrap().len() as u64,
                     sent / 4 / batch.len() as u64 * 400
                 );
             }

@@ -10,7 +10,7 @@ use common::chance::Chance;
 use common::{Asker, MemHost, config, run_node, values_of};
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_wire::{
     CreateTopicRequest, DescribeQueuesRequest, MetadataRequest, SettleRequest, Settlement, TakeReply,
     TakeRequest, Verdict,
@@ -40,7 +40,7 @@ type Shared = Arc<Mutex<Book>>;
 /// Who has which offset in this life of the node, and until when at least.
 type Held = Rc<RefCell<BTreeMap<u64, (u64, flumen_io::Mono)>>>;
 
-async fn find(backend: &MemHost, name: &str) -> Option<(GroupId, u16)> {
+async fn find(backend: &MemHost, name: &str) -> Option<(RaftGroupId, u16)> {
     let native = Asker::connect(backend, 0).await;
     let told = native.ask(&MetadataRequest { topics: vec![name.to_owned()] }).await.unwrap();
     let partition = &told.topics.first()?.partitions[0];
@@ -48,7 +48,7 @@ async fn find(backend: &MemHost, name: &str) -> Option<(GroupId, u16)> {
 }
 
 /// The queue; made in whichever life comes so far.
-async fn queue(backend: &MemHost) -> (GroupId, u16) {
+async fn queue(backend: &MemHost) -> (RaftGroupId, u16) {
     if let Some(found) = find(backend, "jobs").await {
         return found;
     }
@@ -66,7 +66,7 @@ async fn queue(backend: &MemHost) -> (GroupId, u16) {
 
 struct Worker {
     backend: MemHost,
-    queue: (GroupId, u16),
+    queue: (RaftGroupId, u16),
     number: u64,
     asker: Rc<Asker>,
     book: Shared,
@@ -149,7 +149,7 @@ impl Worker {
 
 async fn produce(
     backend: MemHost,
-    (group, shard): (GroupId, u16),
+    (raft_group, shard): (RaftGroupId, u16),
     book: Shared,
     mut chance: Chance,
     steps: u64,
@@ -164,7 +164,7 @@ async fn produce(
         };
         let values: Vec<String> = ids.iter().map(u64::to_string).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        asker.produce(group, &values).await.unwrap();
+        asker.produce(raft_group, &values).await.unwrap();
         book.lock().unwrap().acked.extend(ids);
         backend.sleep(Duration::from_millis(chance.below(20))).await;
     }

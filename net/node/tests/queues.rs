@@ -15,7 +15,7 @@ use flumen_kafka::messages::{
     OffsetFetchRequest, OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse,
 };
 use flumen_kafka::{Api, codes};
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_node::NodeConfig;
 use flumen_wire::{
     AlterTopicRequest, CommitPositionsRequest, CreateTopicRequest, DeleteTopicRequest, Position,
@@ -32,15 +32,16 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemBackend) -
 }
 
 /// A queue of one partition on another shard than the groups.
-async fn queue(native: &Rc<Asker<MemBackend>>, settings: &[(&str, &str)]) -> GroupId {
+async fn queue(native: &Rc<Asker<MemBackend>>, settings: &[(&str, &str)]) -> RaftGroupId {
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
     native.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
     native.groups("jobs").await[0]
 }
 
-async fn commit(native: &Rc<Asker<MemBackend>>, subscription: &str, group: GroupId, offset: u64) {
-    let position = Position { group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
+async fn commit(native: &Rc<Asker<MemBackend>>, subscription: &str, raft_group: RaftGroupId, offset: u64) {
+    let position =
+        Position { group: raft_group, offset: Offset(offset), leader_epoch: 0, metadata: String::new() };
     let commit = CommitPositionsRequest { subscription: subscription.to_owned(), positions: vec![position] };
     native.ask(&commit).await.unwrap();
 }
@@ -71,17 +72,17 @@ fn no_topic_becomes_a_queue_whose_dead_letters_could_have_no_name() {
 fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_with_what_is_left() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
-        let group = queue(&native, &[]).await;
+        let raft_group = queue(&native, &[]).await;
         for value in 0..10 {
-            native.produce(group, &[&value.to_string()]).await.unwrap();
+            native.produce(raft_group, &[&value.to_string()]).await.unwrap();
         }
         let client = KafkaClient::connect(&backend).await;
         assert_eq!((committed(&client, "jobs").await, committed(&client, "others").await), (0, -1));
         // Others only look on.
-        commit(&native, "others", group, 8).await;
-        commit(&native, "jobs", group, 4).await;
+        commit(&native, "others", raft_group, 8).await;
+        commit(&native, "jobs", raft_group, 4).await;
         backend.sleep(Duration::from_secs(3)).await;
-        let left = native.read_all(group, 0).await.unwrap();
+        let left = native.read_all(raft_group, 0).await.unwrap();
         assert_eq!(left.first(), Some(&(4, "4".to_owned())));
         assert_eq!(left.len(), 6);
         assert_eq!(committed(&client, "jobs").await, 4);
@@ -92,11 +93,11 @@ fn what_the_owner_has_committed_is_gone_and_a_consumer_without_an_offset_begins_
 fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
-        let group = queue(&native, &[]).await;
+        let raft_group = queue(&native, &[]).await;
         for _ in 0..5 {
-            native.produce(group, &["job"]).await.unwrap();
+            native.produce(raft_group, &["job"]).await.unwrap();
         }
-        commit(&native, "jobs", group, 2).await;
+        commit(&native, "jobs", raft_group, 2).await;
         let client = KafkaClient::connect(&backend).await;
         for (offset, is_taken) in [(5, false), (1, true)] {
             let part = OffsetCommitRequestPartition::default().with_committed_offset(offset);
@@ -115,24 +116,24 @@ fn nobody_passes_by_what_is_unread_from_outside_of_the_group() {
 fn a_full_queue_refuses_more_and_drops_nothing_until_something_is_taken() {
     on_a_node(|backend| async move {
         let native = Asker::connect(&backend, 0).await;
-        let group = queue(&native, &[("retention.bytes", "1")]).await;
-        native.produce(group, &["first"]).await.unwrap();
-        assert_eq!(native.produce(group, &["second"]).await.unwrap_err().code, Code::DiskFull);
+        let raft_group = queue(&native, &[("retention.bytes", "1")]).await;
+        native.produce(raft_group, &["first"]).await.unwrap();
+        assert_eq!(native.produce(raft_group, &["second"]).await.unwrap_err().code, Code::DiskFull);
         backend.sleep(Duration::from_secs(20)).await;
-        assert_eq!(native.read_all(group, 0).await.unwrap(), [(0, "first".to_owned())]);
-        commit(&native, "jobs", group, 1).await;
+        assert_eq!(native.read_all(raft_group, 0).await.unwrap(), [(0, "first".to_owned())]);
+        commit(&native, "jobs", raft_group, 1).await;
         backend.sleep(Duration::from_secs(3)).await;
-        native.produce(group, &["second"]).await.unwrap();
-        assert_eq!(native.read_all(group, 0).await.unwrap(), [(1, "second".to_owned())]);
+        native.produce(raft_group, &["second"]).await.unwrap();
+        assert_eq!(native.read_all(raft_group, 0).await.unwrap(), [(1, "second".to_owned())]);
     });
 }
 
 /// The only member of a group, with its id and generation.
 async fn join(client: &KafkaClient, group: &str) -> (GroupName, JoinGroupResponse) {
-    let group = GroupName(text(group));
+    let raft_group = GroupName(text(group));
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
     let request = JoinGroupRequest::default()
-        .with_group_id(group.clone())
+        .with_group_id(raft_group.clone())
         .with_session_timeout_ms(10_000)
         .with_rebalance_timeout_ms(10_000)
         .with_protocol_type(text("consumer"))
@@ -141,12 +142,12 @@ async fn join(client: &KafkaClient, group: &str) -> (GroupName, JoinGroupRespons
     let request = request.with_member_id(promised.member_id);
     let joined: JoinGroupResponse = client.ask_in(Api::JoinGroup, 5, &request).await;
     let sync = SyncGroupRequest::default()
-        .with_group_id(group.clone())
+        .with_group_id(raft_group.clone())
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id.clone());
     let synced: SyncGroupResponse = client.ask_in(Api::SyncGroup, 3, &sync).await;
     assert_eq!(synced.error_code, codes::NONE);
-    (group, joined)
+    (raft_group, joined)
 }
 
 #[test]
@@ -155,13 +156,13 @@ fn a_member_of_a_deleted_queue_commits_nothing_in_the_one_that_takes_its_name() 
         let native = Asker::connect(&backend, 0).await;
         queue(&native, &[]).await;
         let client = KafkaClient::connect(&backend).await;
-        let (group, member) = join(&client, "jobs").await;
+        let (raft_group, member) = join(&client, "jobs").await;
         let commit = async || {
             let part = OffsetCommitRequestPartition::default().with_committed_offset(5);
             let topic =
                 OffsetCommitRequestTopic::default().with_name(name("jobs")).with_partitions(vec![part]);
             let request = OffsetCommitRequest::default()
-                .with_group_id(group.clone())
+                .with_group_id(raft_group.clone())
                 .with_generation_id_or_member_epoch(member.generation_id)
                 .with_member_id(member.member_id.clone())
                 .with_topics(vec![topic]);

@@ -214,8 +214,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         assert_eq!(admin.setting("follows", key).await, ("2048".into(), 4));
         assert_eq!(admin.setting("own", key).await, ("4096".into(), 1));
         // The first partition lies on the first shard.
-        let group = native.groups("follows").await[0];
-        let refused = native.produce(group, &[&in_small]).await.unwrap_err();
+        let raft_group = native.groups("follows").await[0];
+        let refused = native.produce(raft_group, &[&in_small]).await.unwrap_err();
         assert_eq!(refused.code, Code::BatchTooLarge, "the default is more than shown");
     });
     life(&world, node(&[(key, "8192")], false), move |backend| async move {
@@ -223,8 +223,8 @@ fn a_nodes_defaults_hold_for_every_topic_without_a_value_of_its_own_also_when_th
         assert_eq!(admin.setting("follows", key).await, ("8192".into(), 4));
         assert_eq!(admin.setting("follows", "retention.ms").await, ("604800000".into(), 5));
         assert_eq!(admin.setting("own", key).await, ("4096".into(), 1), "its own value stays");
-        let group = native.groups("follows").await[0];
-        native.produce(group, &[&large]).await.expect("the new default holds");
+        let raft_group = native.groups("follows").await[0];
+        native.produce(raft_group, &[&large]).await.expect("the new default holds");
 
         assert_eq!(admin.change("own", &[(key, DELETE, None)]).await.0, 0);
         assert_eq!(admin.setting("own", key).await, ("8192".into(), 4), "unset, it falls back to the node's");

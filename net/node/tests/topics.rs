@@ -11,7 +11,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
 use flumen_model::node::limits::Limits;
-use flumen_model::{Code, GroupId, Offset, UnixMillis};
+use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, Main, NodeConfig};
 use flumen_wire::*;
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn create(asker: &Asker, name: &str, settings: &[(&str, &str)]) -> GroupId {
+async fn create(asker: &Asker, name: &str, settings: &[(&str, &str)]) -> RaftGroupId {
     let settings = settings.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
     asker.ask(&CreateTopicRequest { name: name.into(), partitions: 1, settings }).await.unwrap();
     asker.groups(name).await[0]
@@ -41,13 +41,13 @@ fn batch_at(times: &[i64], value_bytes: usize) -> Bytes {
     builder.finish()
 }
 
-async fn append(asker: &Asker, group: GroupId, batch: Bytes) -> ProduceReply {
-    asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch }).await.unwrap()
+async fn append(asker: &Asker, raft_group: RaftGroupId, batch: Bytes) -> ProduceReply {
+    asker.ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch }).await.unwrap()
 }
 
 #[derive(Clone, Default)]
 struct Told {
-    group: Option<GroupId>,
+    raft_group: Option<RaftGroupId>,
     acked_leader: Vec<(u64, String)>,
     acked_memory: usize,
     read: Vec<(u64, String)>,
@@ -70,13 +70,18 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
             |machine| machine.stop_after_polls(polls),
             |backend| async move {
                 let asker = Asker::connect(&backend, 0).await;
-                let group =
+                let raft_group =
                     create(&asker, "memory", &[("durability", "quorum-memory"), ("retention.ms", "-1")])
                         .await;
                 let reader = Asker::connect(&backend, 0).await;
-                log.lock().unwrap().group = Some(group);
+                log.lock().unwrap().raft_group = Some(raft_group);
                 reader
-                    .ask(&SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 << 20 })
+                    .ask(&SubscribeRequest {
+                        group: raft_group,
+                        handle: 1,
+                        offset: Offset(0),
+                        credit_bytes: 1 << 20,
+                    })
                     .await
                     .unwrap();
                 let seen = log.clone();
@@ -91,8 +96,10 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
                     let value = format!("value {number}");
                     log.lock().unwrap().sent = number + 1;
                     let acks = if number % 3 == 0 { Acks::Leader } else { Acks::Quorum };
-                    let reply =
-                        asker.ask(&ProduceRequest { group, acks, batch: batch(&[&value]) }).await.unwrap();
+                    let reply = asker
+                        .ask(&ProduceRequest { group: raft_group, acks, batch: batch(&[&value]) })
+                        .await
+                        .unwrap();
                     assert_eq!(reply.base_offset, Offset(number));
                     let told = &mut *log.lock().unwrap();
                     match acks {
@@ -108,9 +115,9 @@ fn memory_durability_loses_at_most_unread_memory_acks_and_leader_acks_stay() {
         let count = counted.clone();
         run_one(&world, seed, move |backend| async move {
             let told = expected.lock().unwrap().clone();
-            let Some(group) = told.group else { return };
+            let Some(raft_group) = told.raft_group else { return };
             let asker = Asker::connect(&backend, 0).await;
-            let read = asker.read_all(group, 0).await.unwrap();
+            let read = asker.read_all(raft_group, 0).await.unwrap();
             for (number, (offset, value)) in read.iter().enumerate() {
                 assert_eq!((*offset, value), (number as u64, &format!("value {number}")), "seed {seed}");
             }
@@ -143,10 +150,10 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
         |machine| machine,
         |backend| async move {
             let asker = Asker::connect(&backend, 0).await;
-            let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
-            append(&asker, group, batch_at(&[1], 3_000)).await;
+            let raft_group = create(&asker, "t", &[("retention.ms", "-1")]).await;
+            append(&asker, raft_group, batch_at(&[1], 3_000)).await;
             alter(&asker, "t", "max.message.bytes", "2000").await;
-            let big = ProduceRequest { group, acks: Acks::Quorum, batch: batch_at(&[1], 3_000) };
+            let big = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch_at(&[1], 3_000) };
             let refused = asker.ask(&big).await.unwrap_err();
             assert_eq!(refused.code, Code::BatchTooLarge);
             assert!(refused.message.contains("2000"), "{refused}");
@@ -154,11 +161,16 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
             asker.ask(&big).await.unwrap();
 
             alter(&asker, "t", "message.timestamp.type", "LogAppendTime").await;
-            let stamped = append(&asker, group, batch_at(&[1, 2, 3], 10)).await;
+            let stamped = append(&asker, raft_group, batch_at(&[1, 2, 3], 10)).await;
             let now = stamped.append_time.expect("the topic stamps");
             assert!((now.0 - backend.wall_ms()).abs() < 1_000);
-            let fetch =
-                FetchRequest { group, offset: stamped.base_offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
+            let fetch = FetchRequest {
+                group: raft_group,
+                offset: stamped.base_offset,
+                bytes_max: 1,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
             let reply = asker.ask(&fetch).await.unwrap();
             let view = Batches::new(&reply.batches).next().unwrap();
             view.check_crc().unwrap();
@@ -168,7 +180,7 @@ fn settings_changed_while_the_node_runs_hold_for_the_next_batch() {
                 assert_eq!(record.unwrap().timestamp, now);
             }
             alter(&asker, "t", "message.timestamp.type", "CreateTime").await;
-            assert_eq!(append(&asker, group, batch_at(&[7], 10)).await.append_time, None);
+            assert_eq!(append(&asker, raft_group, batch_at(&[7], 10)).await.append_time, None);
 
             for (key, value) in [
                 ("max.message.bytes", "0"),
@@ -196,25 +208,26 @@ fn retention_set_later_deletes_whole_segments_and_their_files() {
     let world = MemWorld::new();
     run_one(&world, 2, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
+        let raft_group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
         for _ in 0..60 {
-            append(&asker, group, batch_at(&[1], 30_000)).await;
+            append(&asker, raft_group, batch_at(&[1], 30_000)).await;
         }
         backend.sleep(10 * SECOND).await;
         assert_eq!(
-            asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].log_start,
+            asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].log_start,
             Offset(0)
         );
         alter(&asker, "t", "retention.bytes", "600000").await;
         backend.sleep(10 * SECOND).await;
-        let state = asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].clone();
+        let state = asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
         assert!(state.log_start > Offset(25) && state.log_start < Offset(50), "{state:?}");
         assert_eq!(state.high_watermark, Offset(60));
-        let early = FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
+        let early =
+            FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
         assert_eq!(asker.ask(&early).await.unwrap_err().code, Code::OffsetOutOfRange);
-        let commit = TrimRequest { group, before_offset: Offset(60) };
+        let commit = TrimRequest { group: raft_group, before_offset: Offset(60) };
         assert_eq!(asker.ask(&commit).await.unwrap().log_start, Offset(60));
-        let over = TrimRequest { group, before_offset: Offset(61) };
+        let over = TrimRequest { group: raft_group, before_offset: Offset(61) };
         assert_eq!(asker.ask(&over).await.unwrap_err().code, Code::OffsetOutOfRange);
         backend.sleep(10 * SECOND).await;
     });
@@ -239,17 +252,17 @@ fn of_two_trims_at_once_the_further_holds_whichever_commits_last() {
             |machine| machine,
             move |backend| async move {
                 let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
-                let group = create(&asker, "t", &[]).await;
+                let raft_group = create(&asker, "t", &[]).await;
                 for _ in 0..9 {
-                    append(&asker, group, batch_at(&[1], 30_000)).await;
+                    append(&asker, raft_group, batch_at(&[1], 30_000)).await;
                 }
-                let trim = |before| TrimRequest { group, before_offset: Offset(before) };
+                let trim = |before| TrimRequest { group: raft_group, before_offset: Offset(before) };
                 asker.send(raw::request(70, &trim(7))).await;
                 other.send(raw::request(30, &trim(3))).await;
                 asker.reply().await.unwrap();
                 other.reply().await.unwrap();
                 let state =
-                    asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].clone();
+                    asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0].clone();
                 assert_eq!(state.log_start, Offset(7), "seed {seed}");
             },
         );
@@ -262,16 +275,17 @@ fn a_trim_while_the_disk_is_read_ends_no_subscription_that_is_beyond_it() {
     let world = MemWorld::new();
     run_one(&world, 1, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = create(&asker, "t", &[]).await;
+        let raft_group = create(&asker, "t", &[]).await;
         for _ in 0..BATCHES {
-            append(&asker, group, batch_at(&[1], 30_000)).await;
+            append(&asker, raft_group, batch_at(&[1], 30_000)).await;
         }
     });
     // Nothing is in memory now.
     run_one(&world, 2, |backend| async move {
         let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
-        let group = asker.groups("t").await[0];
-        let subscribe = SubscribeRequest { group, offset: Offset(0), credit_bytes: 1 << 20, handle: 1 };
+        let raft_group = asker.groups("t").await[0];
+        let subscribe =
+            SubscribeRequest { group: raft_group, offset: Offset(0), credit_bytes: 1 << 20, handle: 1 };
         asker.ask(&subscribe).await.unwrap();
         let mut next = 0;
         while next < BATCHES {
@@ -285,7 +299,7 @@ fn a_trim_while_the_disk_is_read_ends_no_subscription_that_is_beyond_it() {
             }
             if first {
                 // The read goes on behind what has come, held up by a client that does not take it.
-                let trim = TrimRequest { group, before_offset: Offset(next) };
+                let trim = TrimRequest { group: raft_group, before_offset: Offset(next) };
                 assert_eq!(other.ask(&trim).await.unwrap().log_start, Offset(next));
             }
         }
@@ -295,9 +309,9 @@ fn a_trim_while_the_disk_is_read_ends_no_subscription_that_is_beyond_it() {
 #[test]
 fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
     let world = MemWorld::new();
-    let look_up = |asker: Rc<Asker>, group: GroupId| async move {
+    let look_up = |asker: Rc<Asker>, raft_group: RaftGroupId| async move {
         let find = async |of| {
-            let reply = asker.ask(&ListOffsetsRequest { group, of }).await.unwrap();
+            let reply = asker.ask(&ListOffsetsRequest { group: raft_group, of }).await.unwrap();
             (reply.offset.map(|offset| offset.0), reply.timestamp.map(|time| time.0))
         };
         assert_eq!(find(OffsetOf::Earliest).await.0, Some(0));
@@ -317,18 +331,20 @@ fn a_time_finds_its_first_record_in_memory_on_disk_and_after_a_restart() {
     };
     run_one(&world, 3, move |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
-        let none = asker.ask(&ListOffsetsRequest { group, of: OffsetOf::MaxTimestamp }).await.unwrap();
+        let raft_group = create(&asker, "t", &[("retention.ms", "-1"), ("segment.bytes", "262144")]).await;
+        let none =
+            asker.ask(&ListOffsetsRequest { group: raft_group, of: OffsetOf::MaxTimestamp }).await.unwrap();
         assert_eq!((none.offset, none.timestamp), (None, None));
         for number in 0..60 {
-            append(&asker, group, batch_at(&[10, 20, 30].map(|time| 1000 * number + time), 10_000)).await;
+            append(&asker, raft_group, batch_at(&[10, 20, 30].map(|time| 1000 * number + time), 10_000))
+                .await;
         }
-        look_up(asker, group).await;
+        look_up(asker, raft_group).await;
     });
     run_one(&world, 4, move |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.groups("t").await[0];
-        look_up(asker, group).await;
+        let raft_group = asker.groups("t").await[0];
+        look_up(asker, raft_group).await;
     });
 }
 
@@ -337,17 +353,22 @@ fn a_time_does_not_find_what_a_trim_has_taken_from_a_batch() {
     let world = MemWorld::new();
     run_one(&world, 5, move |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
+        let raft_group = create(&asker, "t", &[("retention.ms", "-1")]).await;
         // A clock that went back: the newest record of the first batch is the one that a trim takes.
-        append(&asker, group, batch_at(&[5_000, 100], 100)).await;
+        append(&asker, raft_group, batch_at(&[5_000, 100], 100)).await;
         let find = async |time| {
             let of = OffsetOf::Time(UnixMillis(time));
-            asker.ask(&ListOffsetsRequest { group, of }).await.unwrap().offset.map(|offset| offset.0)
+            asker
+                .ask(&ListOffsetsRequest { group: raft_group, of })
+                .await
+                .unwrap()
+                .offset
+                .map(|offset| offset.0)
         };
         assert_eq!(find(200).await, Some(0));
-        asker.ask(&TrimRequest { group, before_offset: Offset(1) }).await.unwrap();
+        asker.ask(&TrimRequest { group: raft_group, before_offset: Offset(1) }).await.unwrap();
         assert_eq!((find(100).await, find(200).await), (Some(1), None));
-        append(&asker, group, batch_at(&[150, 300], 100)).await;
+        append(&asker, raft_group, batch_at(&[150, 300], 100)).await;
         assert_eq!((find(100).await, find(200).await), (Some(1), Some(3)));
     });
 }
@@ -358,20 +379,20 @@ fn a_trim_while_a_time_is_looked_up_is_no_reason_to_refuse_the_lookup() {
     let world = MemWorld::new();
     run_one(&world, 6, |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
+        let raft_group = create(&asker, "t", &[("retention.ms", "-1")]).await;
         for _ in 0..BATCHES {
-            append(&asker, group, batch_at(&[1_000], 30_000)).await;
+            append(&asker, raft_group, batch_at(&[1_000], 30_000)).await;
         }
     });
     // Nothing is in memory now: a lookup takes several reads.
     run_one(&world, 7, |backend| async move {
         let (asker, other) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
-        let group = asker.groups("t").await[0];
+        let raft_group = asker.groups("t").await[0];
         for before in 1..BATCHES {
-            other.send(request(1, &TrimRequest { group, before_offset: Offset(before) })).await;
+            other.send(request(1, &TrimRequest { group: raft_group, before_offset: Offset(before) })).await;
             for _ in 0..20 {
                 let of = OffsetOf::Time(UnixMillis(1_000));
-                let found = asker.ask(&ListOffsetsRequest { group, of }).await.unwrap().offset;
+                let found = asker.ask(&ListOffsetsRequest { group: raft_group, of }).await.unwrap().offset;
                 assert!(found >= Some(Offset(before - 1)), "{found:?} while {before} is trimmed to");
             }
             other.reply().await.unwrap();
@@ -389,11 +410,11 @@ fn a_waiting_fetch_is_answered_by_enough_bytes_or_its_time() {
         |machine| machine,
         |backend| async move {
             let (asker, producer) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
-            let group = create(&asker, "t", &[("retention.ms", "-1")]).await;
+            let raft_group = create(&asker, "t", &[("retention.ms", "-1")]).await;
             let one = batch(&["v"]).len() as u32;
             let began = backend.now();
             let fetch = FetchRequest {
-                group,
+                group: raft_group,
                 offset: Offset(0),
                 bytes_max: 10_000,
                 wait_ms: 5_000,
@@ -402,7 +423,7 @@ fn a_waiting_fetch_is_answered_by_enough_bytes_or_its_time() {
             asker.send(request(1, &fetch)).await;
             for _ in 0..3 {
                 backend.sleep(SECOND).await;
-                producer.produce(group, &["v"]).await.unwrap();
+                producer.produce(raft_group, &["v"]).await.unwrap();
             }
             let (_, body) = asker.reply().await.unwrap();
             assert_eq!(values_of(&decode_reply::<FetchRequest>(&body).unwrap().batches).len(), 3);
@@ -482,8 +503,8 @@ fn a_second_node_on_a_directory_is_refused_and_the_first_goes_on() {
             assert_eq!(error.code, Code::Busy);
             assert!(error.message.contains("another node runs on /data"), "{error}");
             let asker = Asker::connect(&backend, 0).await;
-            let group = asker.create("t", 1).await[0];
-            assert_eq!(asker.produce(group, &["still alone"]).await, Ok(Offset(0)));
+            let raft_group = asker.create("t", 1).await[0];
+            assert_eq!(asker.produce(raft_group, &["still alone"]).await, Ok(Offset(0)));
             handle.stop();
         })
     }));

@@ -17,7 +17,7 @@ use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::Limits;
 use flumen_model::records::Records;
-use flumen_model::{Code, Error, GroupId, Offset, ProducerId, UnixMillis};
+use flumen_model::{Code, Error, Offset, ProducerId, RaftGroupId, UnixMillis};
 use flumen_node::simulated::check;
 use flumen_wire::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -230,7 +230,7 @@ impl Client {
     async fn verify_group(&mut self, group: u64) {
         let asker = self.asker(group);
         let described =
-            asker.ask(&DescribeRequest { groups: vec![GroupId(group)] }).await.unwrap().groups[0].clone();
+            asker.ask(&DescribeRequest { groups: vec![RaftGroupId(group)] }).await.unwrap().groups[0].clone();
         assert_eq!((described.error, described.state), (None, GroupState::Healthy), "group {group}");
         let (start, end) = (described.log_start.0, described.high_watermark.0);
         {
@@ -271,7 +271,7 @@ impl Client {
         let mut next = start;
         while next < end {
             let fetch = FetchRequest {
-                group: GroupId(group),
+                group: RaftGroupId(group),
                 offset: Offset(next),
                 bytes_max: 256 * 1024,
                 wait_ms: 0,
@@ -406,7 +406,7 @@ impl Client {
             let acks = if self.chance.below(2) == 0 { Acks::Leader } else { Acks::Quorum };
             let frame = request(
                 sent.id as u32,
-                &ProduceRequest { group: GroupId(group), acks, batch: sent.batch(producer) },
+                &ProduceRequest { group: RaftGroupId(group), acks, batch: sent.batch(producer) },
             );
             asker.send(frame).await;
         }
@@ -540,7 +540,7 @@ impl Client {
         };
         let reply = self
             .asker(group)
-            .ask(&TrimRequest { group: GroupId(group), before_offset: Offset(to) })
+            .ask(&TrimRequest { group: RaftGroupId(group), before_offset: Offset(to) })
             .await
             .unwrap();
         assert!(reply.log_start.0 >= to);
@@ -555,8 +555,8 @@ impl Client {
                 let part = &mut self.model.lock().unwrap().parts;
                 let part = part.get_mut(&group).unwrap();
                 part.position_asked += 1 + self.chance.below(9);
-                let (group, offset) = (GroupId(group), Offset(part.position_asked));
-                positions.push(Position { group, offset, leader_epoch: 0, metadata: "m".into() });
+                let (raft_group, offset) = (RaftGroupId(group), Offset(part.position_asked));
+                positions.push(Position { group: raft_group, offset, leader_epoch: 0, metadata: "m".into() });
             }
         }
         let request = CommitPositionsRequest { subscription: "s".into(), positions: positions.clone() };

@@ -11,7 +11,7 @@ use common::{Asker, MemHost, config, run_node, values_of};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemWorld;
 use flumen_model::batch::{BatchBuilder, Batches, Compression};
-use flumen_model::{Code, GroupId, Offset, PartitionNumber, Result, UnixMillis};
+use flumen_model::{Code, Offset, PartitionNumber, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{
     Acks, AlterTopicRequest, CreateTopicRequest, DescribeQueuesRequest, FetchRequest, LentRecords,
     ProduceRequest, QueueDescription, SettleRequest, Settlement, TakeReply, TakeRequest, TrimRequest,
@@ -30,20 +30,20 @@ fn on_a_node<F: Future<Output = ()> + 'static>(
 }
 
 /// A queue with so many records, each a batch of its own, and a connection to its shard.
-async fn queue(backend: &MemHost, settings: &[(&str, &str)], records: u64) -> (GroupId, u16) {
+async fn queue(backend: &MemHost, settings: &[(&str, &str)], records: u64) -> (RaftGroupId, u16) {
     let first = Asker::connect(backend, 0).await;
     let all = [("queue", "true")].iter().chain(settings);
     let settings = all.map(|(key, value)| (key.to_string(), value.to_string())).collect();
     first.ask(&CreateTopicRequest { name: "jobs".to_owned(), partitions: 1, settings }).await.unwrap();
-    let (group, shard) = place(&first, "jobs").await;
+    let (raft_group, shard) = place(&first, "jobs").await;
     let owner = Asker::connect(backend, shard).await;
     for number in 0..records {
-        owner.produce(group, &[&number.to_string()]).await.unwrap();
+        owner.produce(raft_group, &[&number.to_string()]).await.unwrap();
     }
-    (group, shard)
+    (raft_group, shard)
 }
 
-async fn place(asker: &Asker, name: &str) -> (GroupId, u16) {
+async fn place(asker: &Asker, name: &str) -> (RaftGroupId, u16) {
     let request = flumen_wire::MetadataRequest { topics: vec![name.to_owned()] };
     let topics = asker.ask(&request).await.unwrap().topics;
     let partition = &topics.first().unwrap_or_else(|| panic!("there is no topic {name}")).partitions[0];
@@ -53,17 +53,17 @@ async fn place(asker: &Asker, name: &str) -> (GroupId, u16) {
 /// A worker on a connection of its own.
 struct Worker {
     asker: Rc<Asker>,
-    group: GroupId,
+    raft_group: RaftGroupId,
     number: u64,
 }
 
 impl Worker {
-    async fn new(backend: &MemHost, (group, shard): (GroupId, u16), number: u64) -> Worker {
-        Worker { asker: Asker::connect_newest(backend, shard).await, group, number }
+    async fn new(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16), number: u64) -> Worker {
+        Worker { asker: Asker::connect_newest(backend, shard).await, raft_group, number }
     }
 
     async fn take(&self, records_max: u32, wait_ms: u32) -> TakeReply {
-        let groups = vec![self.group];
+        let groups = vec![self.raft_group];
         let take = TakeRequest { groups, worker: self.number, records_max, bytes_max: 65536, wait_ms };
         self.asker.ask(&take).await.unwrap()
     }
@@ -79,19 +79,19 @@ impl Worker {
 
     async fn say(&self, first: u64, end: u64, verdict: Verdict) -> Result<()> {
         let settlements = vec![Settlement { first: Offset(first), end: Offset(end), verdict }];
-        let settle = SettleRequest { group: self.group, worker: self.number, settlements };
+        let settle = SettleRequest { group: self.raft_group, worker: self.number, settlements };
         self.asker.ask(&settle).await.map(|_| ())
     }
 }
 
-async fn left(backend: &MemHost, (group, shard): (GroupId, u16)) -> Vec<u64> {
-    let all = Asker::connect(backend, shard).await.read_all(group, 0).await.unwrap();
+async fn left(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16)) -> Vec<u64> {
+    let all = Asker::connect(backend, shard).await.read_all(raft_group, 0).await.unwrap();
     all.into_iter().map(|(offset, _)| offset).collect()
 }
 
-async fn stats(backend: &MemHost, group: GroupId) -> QueueDescription {
+async fn stats(backend: &MemHost, raft_group: RaftGroupId) -> QueueDescription {
     let asker = Asker::connect_newest(backend, 0).await;
-    asker.ask(&DescribeQueuesRequest { groups: vec![group] }).await.unwrap().queues.remove(0)
+    asker.ask(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap().queues.remove(0)
 }
 
 fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -101,14 +101,14 @@ fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
 /// Produces one batch with the given timestamp.
 async fn produce_at(
     backend: &MemHost,
-    (group, shard): (GroupId, u16),
+    (raft_group, shard): (RaftGroupId, u16),
     time_ms: i64,
     compression: Compression,
     values: &[&[u8]],
 ) -> Result<()> {
     let mut batch = BatchBuilder::new(0, compression).unwrap().with_uncompressed_limit(usize::MAX);
     values.iter().for_each(|value| _ = batch.append(UnixMillis(time_ms), None, Some(value), &[]).unwrap());
-    let produce = ProduceRequest { group, acks: Acks::Quorum, batch: batch.finish() };
+    let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.finish() };
     Asker::connect(backend, shard).await.ask(&produce).await.map(drop)
 }
 
@@ -208,17 +208,17 @@ fn a_waiting_worker_gets_a_record_as_soon_as_it_is_there_and_stats_say_where_all
         let queue = queue(&backend, &[], 0).await;
         let worker = Worker::new(&backend, queue, 1).await;
         let producer = Asker::connect(&backend, queue.1).await;
-        let (mine, group) = (backend.clone(), queue.0);
+        let (mine, raft_group) = (backend.clone(), queue.0);
         drop(backend.spawn(async move {
             mine.sleep(Duration::from_secs(1)).await;
-            producer.produce(group, &["0", "1", "2"]).await.unwrap();
+            producer.produce(raft_group, &["0", "1", "2"]).await.unwrap();
         }));
         let began = backend.now();
         assert_eq!(worker.one(30_000).await, Some((0, 1)));
         let took = backend.now().since(began);
         assert!(took < Duration::from_millis(1100), "{took:?}");
         let stats = Asker::connect_newest(&backend, 0).await;
-        let described = stats.ask(&DescribeQueuesRequest { groups: vec![group] }).await.unwrap();
+        let described = stats.ask(&DescribeQueuesRequest { groups: vec![raft_group] }).await.unwrap();
         let queue = &described.queues[0];
         assert_eq!((queue.error, queue.ready, queue.lent, queue.waiting, queue.dead), (None, 2, 1, 0, 0));
         assert_eq!((queue.first, queue.end), (Offset(0), Offset(3)));

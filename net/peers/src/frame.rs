@@ -5,7 +5,7 @@ use crate::greeting::refused;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_model::batch::BatchView;
 use flumen_model::node::limits::PEER_FRAME_BYTES_MAX;
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use flumen_replication::Message;
 use zerocopy::little_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -63,8 +63,8 @@ impl Frame {
         Frame { front, slices: spare, payload_bytes: 0, messages: 0 }
     }
 
-    pub(crate) fn add(&mut self, group: GroupId, message: &Message) {
-        self.front.put_u64_le(group.0);
+    pub(crate) fn add(&mut self, raft_group: RaftGroupId, message: &Message) {
+        self.front.put_u64_le(raft_group.0);
         message.encode(&mut self.front);
         for payload in message.payloads().filter(|payload| !payload.is_empty()) {
             self.payload_bytes += payload.len();
@@ -170,7 +170,7 @@ impl Received {
     ///
     /// # Errors
     /// What no node of this version sends.
-    pub(crate) fn read(self, mut hear: impl FnMut(GroupId, Message)) -> Result<()> {
+    pub(crate) fn read(self, mut hear: impl FnMut(RaftGroupId, Message)) -> Result<()> {
         let Received { header, body } = self;
         match header.kind.get() {
             MESSAGES => {}
@@ -188,14 +188,14 @@ impl Received {
         let mut payloads = body.slice(heads_bytes..);
         let small = body.len().max(RECEIVE_BYTES) / PART_MIN;
         for _ in 0..header.messages.get() {
-            let Some((group, rest)) = heads.split_first_chunk() else {
+            let Some((raft_group, rest)) = heads.split_first_chunk() else {
                 return Err(refused("a frame has fewer messages than it says"));
             };
             heads = rest;
             let message =
                 Message::decode(&mut heads, &mut payloads).map_err(|error| refused(error.to_string()))?;
             message.batches().try_for_each(|batch| check_batch(batch))?;
-            hear(GroupId(u64::from_le_bytes(*group)), message.with_own(small));
+            hear(RaftGroupId(u64::from_le_bytes(*raft_group)), message.with_own(small));
         }
         match heads.is_empty() && payloads.is_empty() {
             true => Ok(()),

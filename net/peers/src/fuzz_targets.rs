@@ -6,7 +6,7 @@ use crate::greeting::{GREETING_BYTES, Greeting, Purpose};
 use crate::roster::Identity;
 use bytes::BytesMut;
 use flumen_model::batch::BatchView;
-use flumen_model::{GroupId, NodeId, ShardId};
+use flumen_model::{NodeId, RaftGroupId, ShardId};
 use flumen_replication::Message;
 use uuid::Uuid;
 
@@ -21,9 +21,9 @@ const ME: Identity = Identity {
 };
 
 /// One frame, for seeds.
-pub fn frame_of(messages: &[(GroupId, Message)]) -> Vec<u8> {
+pub fn frame_of(messages: &[(RaftGroupId, Message)]) -> Vec<u8> {
     let mut frame = Frame::new(Vec::new());
-    messages.iter().for_each(|(group, message)| frame.add(*group, message));
+    messages.iter().for_each(|(raft_group, message)| frame.add(*raft_group, message));
     frame.finish().concat()
 }
 

@@ -127,7 +127,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
                     let asker = Asker::new(&service, &parcel);
                     of.audience.asked(parcel, asker)
                 }
-                Err(frame) => frame.read(|group, message| of.audience.hear(group, message)),
+                Err(frame) => frame.read(|raft_group, message| of.audience.hear(raft_group, message)),
             }
         };
         let rest = async || {

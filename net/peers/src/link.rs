@@ -13,7 +13,7 @@ use flumen_io::{IoBackend, Mono, Stream};
 use flumen_model::node::limits::{
     PEER_IDLE_MS_MAX, PEER_PAUSE_MS_MAX, PEER_PAUSE_MS_MIN, PEER_SIGN_MS, PEER_SIGNS_MISSED_MAX,
 };
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use flumen_replication::Message;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -65,11 +65,11 @@ impl Link {
     }
 
     /// Queues a message, or gives it back when it cannot leave soon.
-    pub(crate) fn push(&self, group: GroupId, message: Message) -> Option<Message> {
+    pub(crate) fn push(&self, raft_group: RaftGroupId, message: Message) -> Option<Message> {
         if self.rests.get() {
             return Some(message);
         }
-        let refused = self.outgoing.borrow_mut().push(group, message);
+        let refused = self.outgoing.borrow_mut().push(raft_group, message);
         self.filled.notify_one();
         refused
     }

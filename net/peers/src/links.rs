@@ -10,7 +10,7 @@ use crate::roster::Roster;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_model::{GroupId, NodeId, Result, ShardId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use std::rc::Rc;
 /// [`Links::send`].
 pub trait Audience {
     /// A message to a replica here; [`Message::to`] says which. Its batches are whole.
-    fn hear(&self, group: GroupId, message: Message);
+    fn hear(&self, raft_group: RaftGroupId, message: Message);
 
     /// Everything that came together was heard: a moment to write and to answer.
     fn heard_all(&self) {}
 
     /// A piece of a log did not fit and is lost: the group's leader should `report_unreachable`, or if it was a snapshot
     /// `report_snapshot`.
-    fn lost(&self, group: GroupId, to: ReplicaId, was_snapshot: bool);
+    fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool);
 
     /// The connection to this shard broke or cannot be made: whatever was under way to its replicas may be lost, and no request
     /// that was sent there before is answered any more. When there was no connection nothing `has_left`.
@@ -60,7 +60,7 @@ pub struct Links<B: IoBackend> {
     pub(crate) audience: Rc<dyn Audience>,
     links: RefCell<BTreeMap<(NodeId, ShardId), Rc<Link>>>,
     /// Pieces of logs that found no room, until the audience has heard of them.
-    lost: RefCell<BTreeMap<(GroupId, ReplicaId), bool>>,
+    lost: RefCell<BTreeMap<(RaftGroupId, ReplicaId), bool>>,
     /// How many connections of each node are open here.
     callers: RefCell<BTreeMap<NodeId, usize>>,
     closed: Cell<bool>,
@@ -88,7 +88,7 @@ impl<B: IoBackend> Links<B> {
         self: &Rc<Self>,
         node: NodeId,
         shard: ShardId,
-        group: GroupId,
+        raft_group: RaftGroupId,
         messages: impl IntoIterator<Item = Message>,
     ) {
         if self.is_closed() {
@@ -97,8 +97,8 @@ impl<B: IoBackend> Links<B> {
         let mut links = self.links.borrow_mut();
         let link = links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard));
         for message in messages {
-            if let Some(message) = link.push(group, message) {
-                self.lose(group, &message);
+            if let Some(message) = link.push(raft_group, message) {
+                self.lose(raft_group, &message);
             }
         }
     }
@@ -116,7 +116,7 @@ impl<B: IoBackend> Links<B> {
     }
 
     /// Remembers a piece of a log that is lost, and tells of it soon. Others are not missed.
-    fn lose(self: &Rc<Self>, group: GroupId, message: &Message) {
+    fn lose(self: &Rc<Self>, raft_group: RaftGroupId, message: &Message) {
         if !message.carries_log() {
             return;
         }
@@ -125,10 +125,11 @@ impl<B: IoBackend> Links<B> {
             let this = self.clone();
             drop(self.backend.spawn(async move {
                 let lost = std::mem::take(&mut *this.lost.borrow_mut());
-                lost.into_iter().for_each(|((group, to), snapshot)| this.audience.lost(group, to, snapshot));
+                lost.into_iter()
+                    .for_each(|((raft_group, to), snapshot)| this.audience.lost(raft_group, to, snapshot));
             }));
         }
-        *lost.entry((group, message.to())).or_default() |= message.is_snapshot();
+        *lost.entry((raft_group, message.to())).or_default() |= message.is_snapshot();
     }
 
     /// Hears what a connection brings that the [`crate::Door`] has let in for this shard.

@@ -4,7 +4,7 @@
 
 use crate::frame::{self, Frame};
 use bytes::Bytes;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_model::node::limits::{
     PEER_FRAME_BYTES, PEER_FRAME_MESSAGES_MAX, PEER_MESSAGE_BYTES_MAX, PEER_QUEUE_BYTES_MAX,
     PEER_QUEUE_MESSAGES_MAX,
@@ -13,9 +13,9 @@ use flumen_replication::Message;
 use std::collections::VecDeque;
 
 /// What a message takes beside its payloads.
-const MESSAGE_BYTES: usize = size_of::<(GroupId, Message)>();
+const MESSAGE_BYTES: usize = size_of::<(RaftGroupId, Message)>();
 
-type Queue = VecDeque<(GroupId, Message)>;
+type Queue = VecDeque<(RaftGroupId, Message)>;
 
 /// See the head of this file.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     /// Queues a message, or gives it back when there is no room.
-    pub(crate) fn push(&mut self, group: GroupId, message: Message) -> Option<Message> {
+    pub(crate) fn push(&mut self, raft_group: RaftGroupId, message: Message) -> Option<Message> {
         let of_log = message.carries_log();
         let bytes = if of_log { bytes_of(&message) } else { 0 };
         let fits = !of_log || self.log.is_empty() || self.log_bytes + bytes <= PEER_QUEUE_BYTES_MAX;
@@ -46,7 +46,7 @@ impl Outgoing {
             return Some(message);
         }
         self.log_bytes += bytes;
-        queue.push_back((group, message));
+        queue.push_back((raft_group, message));
         None
     }
 
@@ -85,13 +85,15 @@ impl Outgoing {
         }
         let mut frame = Frame::new(std::mem::take(&mut self.spare));
         let signs = self.signs.len().min(PEER_FRAME_MESSAGES_MAX);
-        self.signs.drain(..signs).for_each(|(group, message)| frame.add(group, &message));
+        self.signs.drain(..signs).for_each(|(raft_group, message)| frame.add(raft_group, &message));
         // The first piece always fits, however large it is, and however many signs there are.
         let bytes_max = frame.bytes() + PEER_FRAME_BYTES;
         for _ in 0..PEER_FRAME_MESSAGES_MAX {
-            let Some((group, message)) = self.log.pop_front_if(|_| frame.bytes() < bytes_max) else { break };
+            let Some((raft_group, message)) = self.log.pop_front_if(|_| frame.bytes() < bytes_max) else {
+                break;
+            };
             self.log_bytes -= bytes_of(&message);
-            frame.add(group, &message);
+            frame.add(raft_group, &message);
         }
         Some(frame.finish())
     }

@@ -4,8 +4,8 @@
 mod faults;
 mod first_release;
 mod frames;
-mod group;
 mod links;
+mod raft_group;
 mod real;
 mod requests;
 mod strangers;
@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::{GroupId, NodeId, Result, ShardId, UnixMillis};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use uuid::Uuid;
 
-const GROUP: GroupId = GroupId(17);
+const RAFT_GROUP: RaftGroupId = RaftGroupId(17);
 const SHARD: ShardId = ShardId(0);
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
@@ -67,19 +67,19 @@ struct Ears {
     keeps_askers: Cell<bool>,
     /// Whether something had left, at each cut.
     had_left: RefCell<Vec<bool>>,
-    heard: RefCell<Vec<(GroupId, Message)>>,
-    lost: RefCell<Vec<(GroupId, ReplicaId, bool)>>,
+    heard: RefCell<Vec<(RaftGroupId, Message)>>,
+    lost: RefCell<Vec<(RaftGroupId, ReplicaId, bool)>>,
     cuts: Cell<usize>,
     ended: RefCell<Vec<NodeId>>,
 }
 
 impl Audience for Ears {
-    fn hear(&self, group: GroupId, message: Message) {
-        self.heard.borrow_mut().push((group, message));
+    fn hear(&self, raft_group: RaftGroupId, message: Message) {
+        self.heard.borrow_mut().push((raft_group, message));
     }
 
-    fn lost(&self, group: GroupId, to: ReplicaId, was_snapshot: bool) {
-        self.lost.borrow_mut().push((group, to, was_snapshot));
+    fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+        self.lost.borrow_mut().push((raft_group, to, was_snapshot));
     }
 
     fn cut(&self, _: NodeId, _: ShardId, has_left: bool) {
@@ -151,7 +151,7 @@ impl<B: IoBackend> Node<B> {
     }
 
     fn send(&self, to: &Node<B>, messages: impl IntoIterator<Item = Message>) {
-        self.links.send(to.id, SHARD, GROUP, messages);
+        self.links.send(to.id, SHARD, RAFT_GROUP, messages);
     }
 
     fn ask(&self, to: &Node<B>, parcel: impl Into<Bytes>) -> Result<()> {

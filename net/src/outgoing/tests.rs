@@ -46,7 +46,7 @@ fn pushes_leave_between_replies_and_never_inside_one() {
     let first = promise(&mut out, 1);
     let second = promise(&mut out, 2);
     out.appended(first, appended(1));
-    let head = flumen_wire::PushHead::new(flumen_model::GroupId(16), Offset(9), Offset(0));
+    let head = flumen_wire::PushHead::new(flumen_model::RaftGroupId(16), Offset(9), Offset(0));
     out.pack(|pack| flumen_wire::encode_push_header(77, head, 3, pack));
     out.slice(Bytes::from_static(b"abc"));
     out.appended(second, appended(2));

@@ -6,7 +6,7 @@ use crate::kind::FrameKind;
 use crate::message::{Body, message};
 use crate::reply::CODE_BYTES;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{GroupId, Offset, Result, UnixMillis};
+use flumen_model::{Offset, RaftGroupId, Result, UnixMillis};
 use zerocopy::little_endian::{I64, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -14,7 +14,7 @@ message! {
     /// Asks for batches from an offset on.
     struct FetchRequest {
         /// The group to read.
-        group: GroupId,
+        group: RaftGroupId,
         /// The first offset wanted. The first batch may begin before it.
         offset: Offset,
         /// The most bytes of batches; one batch comes even when it is larger.
@@ -146,7 +146,7 @@ message! {
     /// Asks for the offset of a time or of an end.
     struct ListOffsetsRequest {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// Which offset.
         of: OffsetOf,
     }

@@ -2,7 +2,9 @@
 //! house. Reading is bounded: a count is only believed when that many of the smallest values still fit.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, ProducerId, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{
+    Code, Error, NodeId, Offset, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis,
+};
 use uuid::Uuid;
 use zerocopy::little_endian::{I16, I32, I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
@@ -101,7 +103,7 @@ number! {
     i16 = I16, |own: &i16| I16::new(*own), |wire: I16| Ok(wire.get());
     i32 = I32, |own: &i32| I32::new(*own), |wire: I32| Ok(wire.get());
     bool = u8, |own: &bool| u8::from(*own), flag;
-    GroupId = U64, |own: &GroupId| U64::new(own.0), |wire: U64| Ok(GroupId(wire.get()));
+    RaftGroupId = U64, |own: &RaftGroupId| U64::new(own.0), |wire: U64| Ok(RaftGroupId(wire.get()));
     Offset = U64, |own: &Offset| U64::new(own.0), |wire: U64| Ok(Offset(wire.get()));
     flumen_model::PartitionNumber = U32, |own: &Self| U32::new(own.0), |wire: U32| Ok(Self(wire.get()));
     NodeId = U32, |own: &NodeId| U32::new(own.0), |wire: U32| Ok(NodeId(wire.get()));

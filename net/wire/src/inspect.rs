@@ -2,7 +2,7 @@
 
 use crate::fields::{malformed, number};
 use crate::message::message;
-use flumen_model::{Code, GroupId, Offset, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use zerocopy::little_endian::U16;
 
 /// What a group can do.
@@ -44,7 +44,7 @@ message! {
     /// Asks for the state of groups.
     struct DescribeRequest {
         /// The groups.
-        groups: Vec<GroupId>,
+        groups: Vec<RaftGroupId>,
     }
 
     /// The state of the groups that were asked for.
@@ -56,7 +56,7 @@ message! {
     /// The state of a group. With an error, all but the group is zero.
     struct GroupDescription {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// Why it cannot be described here; none when it can.
         error: Option<Code>,
         /// The first offset that it still has.

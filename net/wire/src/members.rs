@@ -3,7 +3,7 @@
 use crate::Position;
 use crate::message::message;
 use bytes::Bytes;
-use flumen_model::{GroupId, Offset, PartitionNumber, TopicId};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 
 message! {
     /// All that a member has to say of itself.
@@ -69,7 +69,7 @@ message! {
     /// Asks for a piece of a group's state or of its records.
     struct CopyRequest {
         /// A partition, or one of the two state groups.
-        group: GroupId,
+        group: RaftGroupId,
         /// Records from here on; none for the state.
         from: Option<Offset>,
         /// No record from here on.

@@ -1,7 +1,7 @@
 //! Topics, their partitions, and who owns each: what a client needs to send the rest to the right shard.
 
 use crate::message::message;
-use flumen_model::{GroupId, ShardId, TopicId};
+use flumen_model::{RaftGroupId, ShardId, TopicId};
 
 message! {
     /// Asks for topics.
@@ -35,7 +35,7 @@ message! {
     /// A partition.
     struct PartitionMetadata {
         /// Its group, which every request names it by.
-        group: GroupId,
+        group: RaftGroupId,
         /// The shard that owns it.
         shard: ShardId,
         /// The epoch of its leader.

@@ -1,7 +1,7 @@
 //! How far named subscriptions have got, kept by the node.
 
 use crate::message::message;
-use flumen_model::{GroupId, Offset, UnixMillis};
+use flumen_model::{Offset, RaftGroupId, UnixMillis};
 
 message! {
     /// Keeps positions of a subscription; groups that are not named keep theirs.
@@ -15,7 +15,7 @@ message! {
     /// How far a subscription has got in one group.
     struct Position {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// The next offset to read.
         offset: Offset,
         /// The leader epoch of the last record read.
@@ -39,7 +39,7 @@ message! {
     /// A position as it was kept.
     struct CommittedPosition {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// The next offset to read.
         offset: Offset,
         /// The leader epoch of the last record read.

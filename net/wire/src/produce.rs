@@ -5,7 +5,7 @@ use crate::frame::FrameHeader;
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{GroupId, Offset, ProducerId, Result, UnixMillis};
+use flumen_model::{Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -38,7 +38,7 @@ const _: () = assert!(PRODUCE_HEAD_BYTES == 16, "the head is 16 bytes without a 
 
 impl ProduceHead {
     /// A head.
-    pub fn new(group: GroupId, acks: Acks) -> ProduceHead {
+    pub fn new(group: RaftGroupId, acks: Acks) -> ProduceHead {
         ProduceHead { group: U64::new(group.0), acks: acks as u8, reserved: [0; 7] }
     }
 
@@ -50,8 +50,8 @@ impl ProduceHead {
     }
 
     /// Where the batch goes.
-    pub fn group(&self) -> GroupId {
-        GroupId(self.group.get())
+    pub fn group(&self) -> RaftGroupId {
+        RaftGroupId(self.group.get())
     }
 
     /// What the producer waits for.
@@ -75,7 +75,7 @@ impl ProduceHead {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
     /// Where it goes.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// What the producer waits for.
     pub acks: Acks,
     /// The record batch.
@@ -103,7 +103,7 @@ impl Body for ProduceRequest {
 /// When the batch is over the house's hard limit: the builder of the batch keeps it.
 pub fn encode_produce_header(
     correlation: u32,
-    group: GroupId,
+    group: RaftGroupId,
     acks: Acks,
     batch_bytes: usize,
     out: &mut BytesMut,

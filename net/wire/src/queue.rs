@@ -5,13 +5,13 @@ use crate::frame::FrameHeader;
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Code, GroupId, Offset, Result, UnixMillis};
+use flumen_model::{Code, Offset, RaftGroupId, Result, UnixMillis};
 
 message! {
     /// Asks for records of a queue that become the worker's own for a while.
     struct TakeRequest {
         /// Partitions that one shard leads, in the order in which they are looked at.
-        groups: Vec<GroupId>,
+        groups: Vec<RaftGroupId>,
         /// The worker: a number that it has drawn.
         worker: u64,
         /// The most records.
@@ -35,7 +35,7 @@ message! {
     /// Says what has become of records: all of it counts, or nothing.
     struct SettleRequest {
         /// The partition.
-        group: GroupId,
+        group: RaftGroupId,
         /// The worker that has them.
         worker: u64,
         /// What it says.
@@ -55,7 +55,7 @@ message! {
     /// Asks how queues stand.
     struct DescribeQueuesRequest {
         /// Partitions of queues.
-        groups: Vec<GroupId>,
+        groups: Vec<RaftGroupId>,
     }
 
     /// How queues stand.
@@ -67,7 +67,7 @@ message! {
     /// How a queue's partition stands.
     struct QueueDescription {
         /// The partition.
-        group: GroupId,
+        group: RaftGroupId,
         /// Why it says nothing else.
         error: Option<Code>,
         /// Records that nobody has.
@@ -136,7 +136,7 @@ impl Field for Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeReply {
     /// The partition that had them; 0 when none had any in time.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The records, by offset.
     pub lent: Vec<LentRecords>,
     /// Whole batches with them, and with others between.
@@ -163,7 +163,7 @@ impl Body for TakeReply {
 /// When the batches are over the frame limit: the server bounds what it lends at once.
 pub fn encode_take_reply_header(
     correlation: u32,
-    group: GroupId,
+    group: RaftGroupId,
     lent: &Vec<LentRecords>,
     batches_bytes: usize,
     out: &mut BytesMut,

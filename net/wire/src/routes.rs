@@ -5,7 +5,7 @@ use crate::frame;
 use crate::kind::FrameKind;
 use crate::message::{Body, message};
 use bytes::BytesMut;
-use flumen_model::{GroupId, NodeId, ShardId, TopicId};
+use flumen_model::{NodeId, RaftGroupId, ShardId, TopicId};
 
 /// So many new leaders go into one frame; more go into further ones.
 const LEADERS_TOLD_AT_ONCE: usize = 100_000;
@@ -50,7 +50,7 @@ message! {
     /// Who leads a partition.
     struct Leader {
         /// The partition's group.
-        group: GroupId,
+        group: RaftGroupId,
         /// The node; none while there is no leader.
         node: Option<NodeId>,
         /// The shard of that node.

@@ -8,7 +8,7 @@ use crate::message::{Body, message};
 use crate::reply;
 use crate::routes::Leader;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Error, GroupId, Offset, Result};
+use flumen_model::{Error, Offset, RaftGroupId, Result};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -16,7 +16,7 @@ message! {
     /// Asks for a group's batches to be pushed.
     struct SubscribeRequest {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// The client's name for the subscription, new on this connection; the correlation of its pushes.
         handle: u32,
         /// The first offset wanted. The first batch may begin before it.
@@ -64,7 +64,7 @@ pub const PUSH_HEAD_BYTES: usize = size_of::<PushHead>();
 
 impl PushHead {
     /// A head.
-    pub fn new(group: GroupId, high_watermark: Offset, log_start: Offset) -> PushHead {
+    pub fn new(group: RaftGroupId, high_watermark: Offset, log_start: Offset) -> PushHead {
         PushHead {
             group: U64::new(group.0),
             high_watermark: U64::new(high_watermark.0),
@@ -78,8 +78,8 @@ impl PushHead {
     }
 
     /// The group that the batches are of.
-    pub fn group(&self) -> GroupId {
-        GroupId(self.group.get())
+    pub fn group(&self) -> RaftGroupId {
+        RaftGroupId(self.group.get())
     }
 
     /// The offset behind the last committed record.
@@ -97,7 +97,7 @@ impl PushHead {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Push {
     /// The group that the batches are of.
-    pub group: GroupId,
+    pub group: RaftGroupId,
     /// The offset behind the last committed record.
     pub high_watermark: Offset,
     /// The first offset that the partition still has.

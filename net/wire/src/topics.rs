@@ -1,7 +1,7 @@
 //! Creating, changing and deleting topics, and moving a partition's log start.
 
 use crate::message::message;
-use flumen_model::{GroupId, Offset, TopicId};
+use flumen_model::{Offset, RaftGroupId, TopicId};
 
 message! {
     /// Creates a topic.
@@ -45,7 +45,7 @@ message! {
     /// Moves a log start forward; Kafka's DeleteRecords.
     struct TrimRequest {
         /// The group.
-        group: GroupId,
+        group: RaftGroupId,
         /// Records below this offset go.
         before_offset: Offset,
     }

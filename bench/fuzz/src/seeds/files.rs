@@ -13,7 +13,7 @@ use flumen_log::segment::{BatchRef, OpenFiles, Segments, SegmentsSpec};
 use flumen_log::superblock::{FEATURES_KNOWN, FORMAT_VERSION, Member, Superblock};
 use flumen_model::batch::{BatchView, Compression, assign};
 use flumen_model::node::limits::BLOCK_BYTES;
-use flumen_model::{GroupId, Lsn, NodeId, Offset, ShardId};
+use flumen_model::{Lsn, NodeId, Offset, RaftGroupId, ShardId};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,9 +56,9 @@ fn superblock() -> Seed {
 struct Nobody;
 
 impl ScanVisitor for Nobody {
-    fn group(&mut self, _: Lsn, _: &[journal::ScannedFrame]) {}
+    fn on_write(&mut self, _: Lsn, _: &[journal::ScannedFrame]) {}
 
-    fn lost(&mut self, _: &journal::Damage) {}
+    fn on_corruption(&mut self, _: &journal::Damage) {}
 }
 
 fn journals() -> Vec<Seed> {
@@ -66,7 +66,7 @@ fn journals() -> Vec<Seed> {
         dir: "/data/0/journal".into(),
         file_bytes: 32 * 1024,
         files: 4,
-        write_group_bytes_max: 8 * 1024,
+        write_bytes_max: 8 * 1024,
         append_bytes_max: 3900,
         directory_id: Uuid::from_bytes([7; 16]),
         shard: ShardId(0),
@@ -107,7 +107,7 @@ async fn write_journal(backend: &MemBackend, spec: JournalSpec, report: &ScanRep
     for (number, kinds) in KINDS.chunks(3).enumerate() {
         let frame = |kind: &FrameKind| Frame {
             kind: *kind,
-            group: GroupId(16 + number as u64 % 2),
+            raft_group: RaftGroupId(16 + number as u64 % 2),
             index: number as u64 + 2,
             term: 1,
             base_offset: number as u64 * 10,

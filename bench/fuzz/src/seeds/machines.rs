@@ -13,7 +13,7 @@ use flumen_engine::positions::{
 };
 use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::shares::{self, Fate, Reason, Settle, Shares};
-use flumen_log::{Damaged, GroupState};
+use flumen_log::{Damaged, RaftGroupState};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
@@ -96,10 +96,10 @@ fn moves() -> Vec<Seed> {
     state
         .apply(3, &Command::FinalizeFeatures { features: FEATURE_MOVES }.encode())
         .expect("it fits the state");
-    let group = state.view().partitions().next().expect("it has a topic").group;
+    let raft_group = state.view().partitions().next().expect("it has a topic").raft_group;
     let to = |nodes: [u32; 3]| {
         let places = nodes.into_iter().map(|node| (NodeId(node), ShardId(0))).collect();
-        Command::from(Reshape::Assign(vec![(group, Assignment { places, is_single: None })]))
+        Command::from(Reshape::Assign(vec![(raft_group, Assignment { places, is_single: None })]))
     };
     let member = Member { id: NodeId(4), directory: Uuid::from_u128(0x44), ..members()[0] };
     let arrives = Announcement { node: member.id, directory: member.directory, ..announcement() };
@@ -108,7 +108,7 @@ fn moves() -> Vec<Seed> {
         ("join", join.into()),
         ("arrives", Command::Announce(arrives)),
         ("assign", to([4, 2, 3])),
-        ("finish", Reshape::FinishMoves(vec![(group, 6)]).into()),
+        ("finish", Reshape::FinishMoves(vec![(raft_group, 6)]).into()),
         ("assign-again", to([4, 2, 1])),
         ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into()).into()),
     ];
@@ -212,9 +212,9 @@ fn checkpoints() -> Vec<Seed> {
     };
     joint.check().expect("a legal configuration");
     let start = Point { index: Index(7), term: Term(2), conf: voters.clone() };
-    let born = GroupState::birth(topic(), PartitionNumber(1), ReplicaId(17), start);
+    let born = RaftGroupState::birth(topic(), PartitionNumber(1), ReplicaId(17), start);
     let producers = producers();
-    let mut used = GroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };
+    let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };
     used.note_epoch(Term(1), Offset(0));
     used.note_epoch(Term(2), Offset(50));
     used.damaged = Some(Damaged { from: Offset(60), to: Offset(70) });

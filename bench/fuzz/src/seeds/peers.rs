@@ -5,7 +5,7 @@ use super::strangers::batch;
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{AnyAnswer, AnyRequest};
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_model::batch::Compression;
 use flumen_peers::fuzz_targets::{frame_of, greeting_of};
 use flumen_replication::{
@@ -17,7 +17,7 @@ pub(super) fn seeds() -> Vec<Seed> {
     let messages = conversation();
     let mut seeds: Vec<Seed> =
         messages.iter().map(|(kind, message)| seed("raft_message", kind, raft_message(message))).collect();
-    let groups: Vec<_> = (17..).map(GroupId).zip(messages.into_values()).collect();
+    let groups: Vec<_> = (17..).map(RaftGroupId).zip(messages.into_values()).collect();
     seeds.push(seed("peer_frame", "all", frame_of(&groups)));
     seeds.push(seed("peer_frame", "two", [frame_of(&groups[..1]), frame_of(&[])].concat()));
     seeds.push(seed("peer_greeting", "link", greeting_of(true)));

@@ -3,11 +3,11 @@
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, ProducerId, ShardId, TopicId, UnixMillis};
+use flumen_model::{Code, Error, NodeId, Offset, ProducerId, RaftGroupId, ShardId, TopicId, UnixMillis};
 use flumen_wire::*;
 use uuid::Uuid;
 
-const GROUP: GroupId = GroupId(17);
+const GROUP: RaftGroupId = RaftGroupId(17);
 const ID: Uuid = Uuid::from_u128(5);
 
 pub(super) fn seeds() -> Vec<Seed> {

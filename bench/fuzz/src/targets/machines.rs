@@ -6,9 +6,9 @@ use flumen_engine::metadata::{self, Init, Member, Metadata};
 use flumen_engine::positions::{self, Positions};
 use flumen_engine::producers::Producers;
 use flumen_engine::shares::{self, Command, Shares};
-use flumen_log::GroupState;
+use flumen_log::RaftGroupState;
 use flumen_model::node::topic::{TopicName, TopicSettings};
-use flumen_model::{GroupId, NodeId, Offset, UnixMillis};
+use flumen_model::{NodeId, Offset, RaftGroupId, UnixMillis};
 use flumen_replication::Conf;
 use uuid::Uuid;
 
@@ -144,8 +144,12 @@ pub(super) fn raft_conf(data: &[u8]) {
 }
 
 pub(super) fn group_state(data: &[u8]) {
-    let group = GroupId::FIRST_DATA;
-    if let Ok(state) = GroupState::decode(Bytes::copy_from_slice(data), group) {
-        assert_eq!(GroupState::decode(state.encode(), group).as_ref(), Ok(&state), "a state comes back");
+    let raft_group = RaftGroupId::FIRST_DATA;
+    if let Ok(state) = RaftGroupState::decode(Bytes::copy_from_slice(data), raft_group) {
+        assert_eq!(
+            RaftGroupState::decode(state.encode(), raft_group).as_ref(),
+            Ok(&state),
+            "a state comes back"
+        );
     }
 }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use flumen_io::mem::MemBackend;
 use flumen_log::recovery::Traces;
 use flumen_log::segment::ReadBudget;
-use flumen_log::{GroupLog, recovery as log_recovery};
-use flumen_model::GroupId;
+use flumen_log::{RaftGroupLog, recovery as log_recovery};
+use flumen_model::RaftGroupId;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ struct Shown {
 }
 
 /// What recovery showed at all; `None` when it refused the directory with a clear error.
-type Outcome = Option<(BTreeMap<GroupId, Shown>, Traces, bool)>;
+type Outcome = Option<(BTreeMap<RaftGroupId, Shown>, Traces, bool)>;
 
 pub(super) fn recovery(data: &[u8]) {
     BASE.with(|base| {
@@ -77,9 +77,9 @@ pub(super) fn recovery(data: &[u8]) {
         let outcome = on_core(&base.world, |backend| async move {
             let found = log_recovery::inspect(&backend, spec, &mut NoMachine).await.ok()?;
             let mut groups = BTreeMap::new();
-            for log in found.groups {
+            for log in found.raft_groups {
                 let shown = read_all(&backend, &log).await;
-                groups.insert(log.group(), shown);
+                groups.insert(log.raft_group(), shown);
             }
             Some((groups, found.traces, !found.report.damage.is_empty()))
         });
@@ -88,7 +88,7 @@ pub(super) fn recovery(data: &[u8]) {
     });
 }
 
-async fn read_all(backend: &MemBackend, log: &Rc<GroupLog<MemBackend>>) -> Shown {
+async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> Shown {
     let budget = ReadBudget::new(1 << 20, 128 * 1024);
     let mut shown = Shown { batches: Vec::new(), admits: log.damaged().is_some() };
     let Some(segments) = log.segments() else { return shown };
@@ -118,26 +118,29 @@ fn judge(base: &Base, outcome: &Outcome, edits: usize) {
         assert!(edits > 0, "an unharmed directory is recovered");
         return;
     };
-    for (group, written) in &base.written {
-        let shown = groups.get(group).map_or(&[][..], |shown| &shown.batches);
+    for (raft_group, written) in &base.written {
+        let shown = groups.get(raft_group).map_or(&[][..], |shown| &shown.batches);
         assert!(
             shown.iter().all(|batch| written.contains(batch)),
-            "group {group} shows what was never written"
+            "group {raft_group} shows what was never written"
         );
         assert!(
             shown.is_sorted_by_key(|batch| written.iter().position(|one| one == batch)),
             "in order, each once"
         );
         let shows = groups
-            .get(group)
-            .map_or(traces.lost(*group, base::REPLICA, true).is_some(), |shown| shown.admits);
+            .get(raft_group)
+            .map_or(traces.lost(*raft_group, base::REPLICA, true).is_some(), |shown| shown.admits);
         let admits = *damage || shows;
         // One broken block is always noticed; several may look like a write that a crash tore.
         let whole = shown == written.as_slice();
-        assert!(whole || (edits == 1 && admits) || edits > 1, "group {group} lost acked records in silence");
+        assert!(
+            whole || (edits == 1 && admits) || edits > 1,
+            "group {raft_group} lost acked records in silence"
+        );
     }
     assert!(
-        groups.keys().all(|group| base.written.contains_key(group) || edits > 0),
+        groups.keys().all(|raft_group| base.written.contains_key(raft_group) || edits > 0),
         "no group from nowhere"
     );
 }

@@ -217,7 +217,7 @@ impl Architect {
         let told = self
             .until(&MetadataRequest { topics: vec![TOPIC.to_owned()] }, |told| !told.topics.is_empty())
             .await?;
-        let group = self.chance.pick(&told.topics[0].partitions)?.group;
+        let raft_group = self.chance.pick(&told.topics[0].partitions)?.group;
         for turn in 0..self.chance.between(1, 3) {
             let (mut to, turns_back) = (Vec::new(), turn > 0 && self.chance.one_in(1, 2));
             while to.len() < replicas && !turns_back {
@@ -226,7 +226,7 @@ impl Architect {
                 to.retain(|(other, _)| *other != id);
                 to.push((id, Some(shard)));
             }
-            self.order(Order::Move(group, to)).await?;
+            self.order(Order::Move(raft_group, to)).await?;
             self.linger().await;
         }
         Some(())

@@ -7,7 +7,7 @@ use flumen_client::core::connection::{Connection, Event};
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_model::{Error, GroupId, Kind, ShardId};
+use flumen_model::{Error, Kind, RaftGroupId, ShardId};
 use flumen_wire::{Acks, ProduceReply, Request, decode_reply};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -77,8 +77,13 @@ impl Asker {
     }
 
     /// Sends one batch and waits for its ack.
-    pub async fn produce(&mut self, shard: ShardId, group: GroupId, batch: Bytes) -> Answer<ProduceReply> {
-        let send = |connection: &mut Connection| Ok(connection.send_batch(group, Acks::Quorum, batch));
+    pub async fn produce(
+        &mut self,
+        shard: ShardId,
+        raft_group: RaftGroupId,
+        batch: Bytes,
+    ) -> Answer<ProduceReply> {
+        let send = |connection: &mut Connection| Ok(connection.send_batch(raft_group, Acks::Quorum, batch));
         match self.exchange(shard, send).await {
             Ok(Event::Appended { result, .. }) => answer(result),
             _ => Answer::Lost,

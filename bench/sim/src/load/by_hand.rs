@@ -123,7 +123,7 @@ impl ByHandAtWork {
         });
         line.open = Some(next.clone());
         self.own.keep(place.key, line.clone());
-        let answer = self.asker.produce(place.shard, place.group, next.batch.clone()).await;
+        let answer = self.asker.produce(place.shard, place.raft_group, next.batch.clone()).await;
         match answer {
             Answer::Got(reply) => {
                 let offset = reply.base_offset.0;
@@ -148,7 +148,7 @@ impl ByHandAtWork {
     /// Sends the newest acked record once more: it has its offset.
     async fn repeat(&mut self, place: &Place) {
         let Some((acked, offset)) = self.own.line(place.key).acked else { return };
-        let again = match self.asker.produce(place.shard, place.group, acked.batch).await {
+        let again = match self.asker.produce(place.shard, place.raft_group, acked.batch).await {
             Answer::Got(reply) => {
                 Some(reply.base_offset.0).filter(|again| *again != offset).map(|again| again.to_string())
             }
@@ -173,7 +173,7 @@ impl ByHandAtWork {
         let sequence = line.next_sequence + 1;
         let id = one_record(&self.shared, self.backend.now().0, place);
         let batch = self.batch(id, identity, sequence);
-        match self.asker.produce(place.shard, place.group, batch).await {
+        match self.asker.produce(place.shard, place.raft_group, batch).await {
             Answer::Got(_) => {
                 let what =
                     format!("{} takes sequence {sequence}, and the one before it is missing", place.key);

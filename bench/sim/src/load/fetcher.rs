@@ -60,7 +60,7 @@ impl Fetcher {
     async fn fetch(&mut self, place: &Place, offset: u64, bytes_max: u32, wait_ms: u32) -> Option<Reading> {
         let bytes_min = u32::from(wait_ms > 0);
         let request =
-            FetchRequest { group: place.group, offset: Offset(offset), bytes_max, wait_ms, bytes_min };
+            FetchRequest { group: place.raft_group, offset: Offset(offset), bytes_max, wait_ms, bytes_min };
         match self.asker.ask(place.shard, &request).await {
             Answer::Got(reply) => {
                 let reading = open(&reply.batches);
@@ -93,8 +93,12 @@ impl Fetcher {
             sim.oracle.positions.asked(BY_HAND, place.key, to);
             to
         };
-        let position =
-            Position { group: place.group, offset: Offset(to), leader_epoch: 0, metadata: String::new() };
+        let position = Position {
+            group: place.raft_group,
+            offset: Offset(to),
+            leader_epoch: 0,
+            metadata: String::new(),
+        };
         let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
         if self.asker.ask(ShardId(0), &request).await.got().is_some() {
             self.shared.count("positions set by hand", 1);
@@ -107,7 +111,7 @@ impl Fetcher {
     async fn seek_by_time(&mut self, place: &Place) {
         let time = self.backend.wall_ms() - self.chance.skewed(1, 60_000) as i64;
         let before = self.shared.lock().oracle.topics.part(place.key).end;
-        let request = ListOffsetsRequest { group: place.group, of: OffsetOf::Time(UnixMillis(time)) };
+        let request = ListOffsetsRequest { group: place.raft_group, of: OffsetOf::Time(UnixMillis(time)) };
         let Answer::Got(reply) = self.asker.ask(place.shard, &request).await else { return };
         self.shared.count("lookups by time", 1);
         // What is not there was looked for in everything that was committed when it was asked.

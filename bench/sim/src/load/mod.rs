@@ -17,7 +17,7 @@ use crate::chance::Chance;
 use crate::oracle::{PartKey, TopicKey};
 use crate::sim::Shared;
 use flumen_client::Settings;
-use flumen_model::{GroupId, ShardId};
+use flumen_model::{RaftGroupId, ShardId};
 use std::time::Duration;
 
 /// A partition as a client chooses it.
@@ -25,7 +25,7 @@ use std::time::Duration;
 pub(crate) struct Place {
     pub(crate) key: PartKey,
     pub(crate) topic: String,
-    pub(crate) group: GroupId,
+    pub(crate) raft_group: RaftGroupId,
     pub(crate) shard: ShardId,
 }
 
@@ -39,9 +39,9 @@ pub(crate) fn places(shared: &Shared) -> Vec<Place> {
     let sim = shared.lock();
     let mut places = Vec::new();
     for run in sim.oracle.topics.live() {
-        for (key, (group, shard)) in run.keys().zip(&run.groups) {
-            let (group, shard) = (GroupId(*group), ShardId(*shard));
-            places.push(Place { key, topic: run.name.clone(), group, shard });
+        for (key, (raft_group, shard)) in run.keys().zip(&run.raft_groups) {
+            let (raft_group, shard) = (RaftGroupId(*raft_group), ShardId(*shard));
+            places.push(Place { key, topic: run.name.clone(), raft_group, shard });
         }
     }
     places

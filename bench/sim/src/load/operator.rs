@@ -207,7 +207,7 @@ impl Operator {
             sim.oracle.topics.trim_asked(place.key, to);
             to
         };
-        let request = TrimRequest { group: place.group, before_offset: Offset(to) };
+        let request = TrimRequest { group: place.raft_group, before_offset: Offset(to) };
         self.doom();
         let answer = self.asker.ask(place.shard, &request).await;
         self.say(|| format!("{} is trimmed to {to}: {answer:?}", place.key));

@@ -72,7 +72,7 @@ pub(super) async fn topics(asker: &mut Asker, shared: &Shared, now: u64, settled
     let Answer::Got(reply) = asker.insist(ShardId(0), &request, WITHIN).await else { return false };
     let listed = |topic: TopicMetadata| Listed {
         name: topic.name,
-        groups: topic.partitions.iter().map(|one| (one.group.0, one.shard.0)).collect(),
+        raft_groups: topic.partitions.iter().map(|one| (one.group.0, one.shard.0)).collect(),
     };
     let listing: Vec<Listed> = reply.topics.into_iter().filter(|topic| !topic.internal).map(listed).collect();
     shared.lock().oracle.listed(&listing, settled, now);
@@ -125,7 +125,7 @@ async fn read_whole(
     place: &Place,
     known: Known,
 ) -> Result<Option<Whole>, Unanswered> {
-    let request = DescribeRequest { groups: vec![place.group] };
+    let request = DescribeRequest { groups: vec![place.raft_group] };
     let answer = asker.insist(place.shard, &request, WITHIN).await;
     let described = match answer {
         Answer::Got(reply) => reply.groups[0].clone(),
@@ -144,7 +144,7 @@ async fn read_whole(
     let mut bytes = 0;
     while whole.read_to < high_watermark {
         let fetch = FetchRequest {
-            group: place.group,
+            group: place.raft_group,
             offset: Offset(whole.read_to),
             bytes_max: FETCH_BYTES,
             wait_ms: 0,
@@ -263,7 +263,7 @@ async fn take_one(asker: &mut Asker, backend: &MemBackend, shared: &Shared, plac
     let value = crate::payload::value(id, 100);
     let appended = builder.append(UnixMillis(backend.wall_ms()), None, Some(&value), &[]);
     appended.expect("a small record fits");
-    match asker.produce(place.shard, place.group, builder.finish()).await {
+    match asker.produce(place.shard, place.raft_group, builder.finish()).await {
         Answer::Got(reply) => {
             let (now, offset) = (backend.now().0, reply.base_offset.0);
             let mut sim = shared.lock();

@@ -282,7 +282,7 @@ impl Oracle {
     pub fn positions_found(&mut self, subscription: &str, found: &[(u64, u64)], strict: bool) {
         let mut by_key = std::collections::BTreeMap::new();
         for (group, offset) in found {
-            match self.topics.of_group(*group) {
+            match self.topics.of_raft_group(*group) {
                 Some(key) => drop(by_key.insert(key, *offset)),
                 None => {
                     let what =

@@ -50,7 +50,7 @@ pub struct TopicRun {
     /// When it was gone for certain.
     pub gone_at: Option<u64>,
     /// Group and shard of each partition, once they are known.
-    pub groups: Vec<(u64, u16)>,
+    pub raft_groups: Vec<(u64, u16)>,
     /// Retention by time was asked for at some time.
     pub timed: bool,
     parts: Vec<Part>,
@@ -74,14 +74,14 @@ pub struct Listed {
     /// Its name.
     pub name: String,
     /// Group and shard of each partition.
-    pub groups: Vec<(u64, u16)>,
+    pub raft_groups: Vec<(u64, u16)>,
 }
 
 /// All lives of all names.
 #[derive(Debug, Default)]
 pub struct Topics {
     runs: Vec<TopicRun>,
-    by_group: BTreeMap<u64, PartKey>,
+    by_raft_group: BTreeMap<u64, PartKey>,
 }
 
 impl Topics {
@@ -96,7 +96,7 @@ impl Topics {
             life: Life::Asked,
             asked_at: now,
             gone_at: None,
-            groups: Vec::new(),
+            raft_groups: Vec::new(),
             timed: false,
             parts: (0..wish.partitions).map(part).collect(),
         });
@@ -172,8 +172,8 @@ impl Topics {
     }
 
     /// The partition of a group.
-    pub fn of_group(&self, group: u64) -> Option<PartKey> {
-        self.by_group.get(&group).copied()
+    pub fn of_raft_group(&self, raft_group: u64) -> Option<PartKey> {
+        self.by_raft_group.get(&raft_group).copied()
     }
 
     /// All lives that are there for certain.
@@ -232,23 +232,26 @@ impl Topics {
 
     fn found(&mut self, key: TopicKey, found: &Listed, settled: bool, findings: &mut Findings) {
         let run = self.run_mut(key);
-        if found.groups.len() != run.parts.len() {
+        if found.raft_groups.len() != run.parts.len() {
             let what = format!(
                 "topic {} has {} of its {} partitions",
                 run.name,
-                found.groups.len(),
+                found.raft_groups.len(),
                 run.parts.len()
             );
             findings.report(Promise::DeletedComesBack, what);
-        } else if run.groups.is_empty() {
-            run.groups.clone_from(&found.groups);
+        } else if run.raft_groups.is_empty() {
+            run.raft_groups.clone_from(&found.raft_groups);
             if run.life == Life::Asked {
                 run.life = Life::Live;
             }
-            let groups: Vec<u64> = run.groups.iter().map(|(group, _)| *group).collect();
-            self.take_groups(key, &groups, findings);
-        } else if run.groups != found.groups {
-            let what = format!("topic {} had groups {:?} and has {:?}", run.name, run.groups, found.groups);
+            let raft_groups: Vec<u64> = run.raft_groups.iter().map(|(raft_group, _)| *raft_group).collect();
+            self.register_raft_groups(key, &raft_groups, findings);
+        } else if run.raft_groups != found.raft_groups {
+            let what = format!(
+                "topic {} had groups {:?} and has {:?}",
+                run.name, run.raft_groups, found.raft_groups
+            );
             findings.report(Promise::DeletedComesBack, what);
         }
         let run = self.run_mut(key);
@@ -257,11 +260,11 @@ impl Topics {
         }
     }
 
-    fn take_groups(&mut self, key: TopicKey, groups: &[u64], findings: &mut Findings) {
-        for (number, group) in groups.iter().enumerate() {
+    fn register_raft_groups(&mut self, key: TopicKey, raft_groups: &[u64], findings: &mut Findings) {
+        for (number, raft_group) in raft_groups.iter().enumerate() {
             let own = PartKey { topic: key, number: number as u32 };
-            if let Some(other) = self.by_group.insert(*group, own).filter(|other| *other != own) {
-                let what = format!("group {group} of {own} was the group of {other}");
+            if let Some(other) = self.by_raft_group.insert(*raft_group, own).filter(|other| *other != own) {
+                let what = format!("group {raft_group} of {own} was the group of {other}");
                 findings.report(Promise::DeletedComesBack, what);
             }
         }

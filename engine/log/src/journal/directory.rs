@@ -2,7 +2,7 @@
 //! damaged, to say who lost what. Pure: frames in, bytes out and back.
 
 use bytes::BufMut;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 
 use super::frame::{self, Frame, FrameKind};
 
@@ -15,7 +15,7 @@ const ROW_BYTES: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The group.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// The lowest Raft index among its entries; 0 when it has no entries in the write.
     pub first_index: u64,
     /// The highest Raft index among its entries; 0 when it has no entries in the write.
@@ -44,16 +44,16 @@ pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<Owner>) {
     let mut position = 0;
     for frame in frames {
         if frame.kind != FrameKind::Mark {
-            match rows.last_mut().filter(|row| row.group == frame.group) {
+            match rows.last_mut().filter(|row| row.raft_group == frame.raft_group) {
                 Some(row) => join(row, &row_of(frame, position)),
                 None => rows.push(row_of(frame, position)),
             }
         }
         position += frame::frame_bytes(frame.payload.len()) as u32;
     }
-    rows.sort_unstable_by_key(|row| (row.group, row.position));
+    rows.sort_unstable_by_key(|row| (row.raft_group, row.position));
     rows.dedup_by(|later, row| {
-        let same = later.group == row.group;
+        let same = later.raft_group == row.raft_group;
         if same {
             join(row, later);
         }
@@ -64,7 +64,7 @@ pub(crate) fn of_frames(frames: &[Frame], rows: &mut Vec<Owner>) {
 fn row_of(frame: &Frame, position: u32) -> Owner {
     let index = if frame.kind.is_entry() { frame.index } else { 0 };
     Owner {
-        group: frame.group,
+        raft_group: frame.raft_group,
         first_index: index,
         last_index: index,
         kinds: frame.kind.bit(),
@@ -88,7 +88,7 @@ pub(crate) fn encode(mut out: &mut [u8], rows: &[Owner], frames: usize) {
     out.put_u32_le(rows.len() as u32);
     out.put_u32_le(frames as u32);
     for row in rows {
-        out.put_u64_le(row.group.0);
+        out.put_u64_le(row.raft_group.0);
         out.put_u64_le(row.first_index);
         out.put_u64_le(row.last_index);
         out.put_u32_le(row.kinds);
@@ -105,7 +105,7 @@ pub(crate) fn decode(payload: &[u8]) -> Option<(Vec<Owner>, u32)> {
         return None;
     }
     let rows = rows.chunks_exact(ROW_BYTES).map(|row| Owner {
-        group: GroupId(u64_at(row, 0)),
+        raft_group: RaftGroupId(u64_at(row, 0)),
         first_index: u64_at(row, 8),
         last_index: u64_at(row, 16),
         kinds: u32_at(row, 24),
@@ -128,10 +128,10 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    fn frame(kind: FrameKind, group: u64, index: u64, payload: usize) -> Frame {
+    fn frame(kind: FrameKind, raft_group: u64, index: u64, payload: usize) -> Frame {
         Frame {
             kind,
-            group: GroupId(group),
+            raft_group: RaftGroupId(raft_group),
             index,
             term: 1,
             base_offset: 0,
@@ -155,7 +155,7 @@ mod tests {
         let kinds = |kinds: &[FrameKind]| kinds.iter().map(|kind| kind.bit()).sum::<u32>();
         let expected = [
             Owner {
-                group: GroupId(17),
+                raft_group: RaftGroupId(17),
                 first_index: 3,
                 last_index: 3,
                 kinds: kinds(&[FrameKind::HardState, FrameKind::Noop]),
@@ -163,7 +163,7 @@ mod tests {
                 frames: 2,
             },
             Owner {
-                group: GroupId(20),
+                raft_group: RaftGroupId(20),
                 first_index: 5,
                 last_index: 7,
                 kinds: kinds(&[FrameKind::Batch]),

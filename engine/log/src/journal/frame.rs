@@ -2,7 +2,7 @@
 //! bytes out. A header is believed only when its checksum, its place and its kind are right.
 
 use bytes::Bytes;
-use flumen_model::{GroupId, Lsn};
+use flumen_model::{Lsn, RaftGroupId};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
 
@@ -95,7 +95,7 @@ pub struct Frame {
     /// What it is.
     pub kind: FrameKind,
     /// Whose it is.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Raft index, or what the kind says.
     pub index: u64,
     /// Raft term.
@@ -168,7 +168,7 @@ pub(crate) fn encode_header(
         group_end_ahead: place.write_bytes - place.at,
         payload_len: payload.len() as u32,
         crc_payload: crc32c::crc32c_append(seed, payload),
-        group: frame.group.0,
+        group: frame.raft_group.0,
         index: frame.index,
         term: frame.term,
         last_offset_delta: frame.last_offset_delta,
@@ -256,7 +256,7 @@ impl Header {
     pub(crate) fn into_frame(self, payload: Bytes) -> Frame {
         Frame {
             kind: self.kind(),
-            group: GroupId(self.group),
+            raft_group: RaftGroupId(self.group),
             index: self.index,
             term: self.term,
             base_offset: self.base_offset,
@@ -273,7 +273,7 @@ mod tests {
     fn sample() -> Frame {
         Frame {
             kind: FrameKind::Batch,
-            group: GroupId(0x1112_1314_1516_1718),
+            raft_group: RaftGroupId(0x1112_1314_1516_1718),
             index: 0x2122_2324_2526_2728,
             term: 0x3132_3334,
             base_offset: 0x4142_4344_4546_4748,

@@ -77,7 +77,7 @@ pub fn fuzz_scan_file(data: &[u8]) -> ScanReport {
 struct Nobody;
 
 impl ScanVisitor for Nobody {
-    fn group(&mut self, _: Lsn, _: &[ScannedFrame]) {}
+    fn on_write(&mut self, _: Lsn, _: &[ScannedFrame]) {}
 
-    fn lost(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &Damage) {}
 }

@@ -7,7 +7,6 @@
 mod directory;
 mod file;
 mod frame;
-mod group;
 mod image;
 mod parse;
 mod plan;
@@ -23,6 +22,7 @@ mod spec;
 mod stats;
 mod survey;
 mod window;
+mod write_builder;
 mod writer;
 
 #[cfg(test)]
@@ -38,5 +38,5 @@ pub use report::{
 };
 pub use scan::scan;
 pub use spec::JournalSpec;
-pub use stats::{GROUP_SIZES, Stats};
+pub use stats::{Stats, WRITE_SIZE_BUCKETS};
 pub use writer::{Durable, Journal, Ticket};

@@ -225,7 +225,7 @@ mod tests {
             dir: format!("/data/{shard}/journal").into(),
             file_bytes: FILE_BYTES,
             files: 4,
-            write_group_bytes_max: 8 * 1024,
+            write_bytes_max: 8 * 1024,
             append_bytes_max: 3900,
             directory_id: Uuid::from_bytes([7; 16]),
             shard: ShardId(shard),

@@ -52,13 +52,13 @@ impl Queue {
         bytes_max: usize,
     ) -> u64 {
         let mut append = Append { frames: 0, bytes: 0, rows: 0, lazy };
-        let mut group = None;
+        let mut raft_group = None;
         for frame in frames {
             assert!(frame.kind.is_callers(), "{:?} frames are not the caller's to append", frame.kind);
             append.frames += 1;
             append.bytes += frame::frame_bytes(frame.payload.len());
-            append.rows += usize::from(group != Some(frame.group));
-            group = Some(frame.group);
+            append.rows += usize::from(raft_group != Some(frame.raft_group));
+            raft_group = Some(frame.raft_group);
             self.frames.push_back(frame);
         }
         assert!(append.frames > 0, "an append has frames");
@@ -144,12 +144,12 @@ mod tests {
     use super::super::frame::FrameKind;
     use super::*;
     use bytes::Bytes;
-    use flumen_model::GroupId;
+    use flumen_model::RaftGroupId;
 
-    fn append(group: u64, payloads: &[usize]) -> Vec<Frame> {
+    fn append(raft_group: u64, payloads: &[usize]) -> Vec<Frame> {
         let frame = |&len| Frame {
             kind: FrameKind::Batch,
-            group: GroupId(group),
+            raft_group: RaftGroupId(raft_group),
             index: 1,
             term: 1,
             base_offset: 0,
@@ -163,11 +163,11 @@ mod tests {
     fn a_write_takes_whole_appends_in_order_up_to_its_size() {
         let mut queue = Queue::default();
         let mut out = Vec::new();
-        for group in 1..=3 {
-            assert_eq!(queue.push(append(group, &[3000, 3000]), false, 1 << 20), group);
+        for raft_group in 1..=3 {
+            assert_eq!(queue.push(append(raft_group, &[3000, 3000]), false, 1 << 20), raft_group);
         }
         assert_eq!(queue.take(0, 16384, 1 << 20, &mut out), Some(Taken { up_to: 2, appends: 2 }));
-        assert_eq!(out.iter().map(|frame| frame.group.0).collect::<Vec<_>>(), [1, 1, 2, 2]);
+        assert_eq!(out.iter().map(|frame| frame.raft_group.0).collect::<Vec<_>>(), [1, 1, 2, 2]);
         assert_eq!(queue.take(0, 4096, 4096, &mut out), None, "never half an append");
         assert_eq!(
             queue.take(0, 4096, 8192, &mut out),
@@ -191,7 +191,7 @@ mod tests {
         queue.push(append(2, &[1]), false, 4096);
         let mut out = Vec::new();
         assert_eq!(queue.take(0, 4096, 4096, &mut out), Some(Taken { up_to: 2, appends: 2 }));
-        assert_eq!((out[0].group, out[1].group), (GroupId(1), GroupId(2)));
+        assert_eq!((out[0].raft_group, out[1].raft_group), (RaftGroupId(1), RaftGroupId(2)));
     }
     #[test]
     fn a_full_write_has_gathered_when_one_more_like_those_that_wait_would_not_fit() {
@@ -209,8 +209,8 @@ mod tests {
     #[test]
     fn a_write_has_room_for_a_row_of_its_directory_for_each_append() {
         let mut queue = Queue::default();
-        for group in 1..=50 {
-            queue.push(append(group, &[0]), false, 4096);
+        for raft_group in 1..=50 {
+            queue.push(append(raft_group, &[0]), false, 4096);
         }
         // 64 bytes of frame and 40 of row each, and 72 of the directory itself.
         assert_eq!(queue.take(0, 4096, 1 << 20, &mut Vec::new()), Some(Taken { up_to: 38, appends: 38 }));
@@ -227,7 +227,10 @@ mod tests {
         assert_eq!(one.cost(), 4096);
         let mut two = Queue::default();
         two.push(
-            frames.into_iter().zip(1..).map(|(f, group)| Frame { group: GroupId(group), ..f }),
+            frames
+                .into_iter()
+                .zip(1..)
+                .map(|(f, raft_group)| Frame { raft_group: RaftGroupId(raft_group), ..f }),
             false,
             4096,
         );

@@ -87,18 +87,19 @@ impl Region {
 
     fn piece(&self, from: Lsn, to: Lsn, groups: DamageOwners) -> Damage {
         let position = self.position_of(from);
-        let whose = match &groups {
+        let affected = match &groups {
             DamageOwners::Known(owners) => format!("{} groups lost frames in it", owners.len()),
             DamageOwners::Unknown => "whose frames it held cannot be told".to_string(),
         };
-        let place = match self.lost_file {
+        let location = match self.lost_file {
             Some(seq) => format!(
                 "the journal file with number {seq} is missing or both copies of its header are damaged"
             ),
             None => format!("acked data in {} is damaged from byte {position}", self.file.display()),
         };
-        let what = format!("{place}: {} bytes, journal positions {from} to {to}; {whose}", to.0 - from.0);
-        Damage { file: self.file.clone(), position, from, to, what, groups }
+        let what =
+            format!("{location}: {} bytes, journal positions {from} to {to}; {affected}", to.0 - from.0);
+        Damage { file: self.file.clone(), position, from, to, what, owners: groups }
     }
 
     fn position_of(&self, lsn: Lsn) -> u64 {
@@ -109,17 +110,24 @@ impl Region {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flumen_model::GroupId;
+    use flumen_model::RaftGroupId;
 
-    fn owner(group: u64) -> Owner {
-        Owner { group: GroupId(group), first_index: 1, last_index: 1, kinds: 2, position: 0, frames: 1 }
+    fn owner(raft_group: u64) -> Owner {
+        Owner {
+            raft_group: RaftGroupId(raft_group),
+            first_index: 1,
+            last_index: 1,
+            kinds: 2,
+            position: 0,
+            frames: 1,
+        }
     }
 
     #[test]
     fn damage_is_told_write_by_write_with_the_owners_that_its_own_directory_names() {
         let mut region = Region::new("J0001".into(), 100, Lsn(1000));
-        let mut add = |start, end, group: Option<u64>| {
-            let directory = group.map(|group| vec![owner(group)]);
+        let mut add = |start, end, raft_group: Option<u64>| {
+            let directory = raft_group.map(|raft_group| vec![owner(raft_group)]);
             region.add(Remains { write_start: Lsn(start), write_end: Lsn(end), directory });
         };
         // Neither a write that begins before the damage nor one without bytes is believed.
@@ -132,11 +140,11 @@ mod tests {
         add(1470, 1480, None);
         add(1500, 1700, Some(25));
         let told = region.damage(Lsn(1600)).into_iter().map(|damage| {
-            let group = match damage.groups {
-                DamageOwners::Known(owners) => Some(owners[0].group.0),
+            let raft_group = match damage.owners {
+                DamageOwners::Known(owners) => Some(owners[0].raft_group.0),
                 DamageOwners::Unknown => None,
             };
-            (damage.from.0, damage.to.0, damage.position, group)
+            (damage.from.0, damage.to.0, damage.position, raft_group)
         });
         let expected = [
             (1000, 1300, 100, None),

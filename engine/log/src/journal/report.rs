@@ -12,19 +12,19 @@ use super::frame::Frame;
 pub trait ScanVisitor {
     /// The groups that follow are in this live file. Where the newest ends is not known yet: its span has the
     /// end of the file.
-    fn file(&mut self, span: FileSpan) {
+    fn on_file(&mut self, span: FileSpan) {
         let _ = span;
     }
 
     /// An intact write at `start`, without the journal's own frames; nothing is left of one that held only
     /// those. Each write was one atomic unit; what one append brought lies in one write.
-    fn group(&mut self, start: Lsn, frames: &[ScannedFrame]);
+    fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]);
 
     /// Damage between the writes before and those to come.
-    fn lost(&mut self, damage: &Damage);
+    fn on_corruption(&mut self, damage: &Damage);
 
     /// Called after every write that was shown, for what must wait. An error ends the scan.
-    fn after_group(&mut self) -> impl Future<Output = Result<()>> {
+    fn after_write(&mut self) -> impl Future<Output = Result<()>> {
         std::future::ready(Ok(()))
     }
 }
@@ -91,7 +91,7 @@ pub struct ScanReport {
     /// Acked data that is damaged, by position.
     pub damage: Vec<Damage>,
     /// Intact writes.
-    pub groups: u64,
+    pub writes: u64,
     /// Frames in them, marks and directories left out.
     pub frames: u64,
     /// Bytes of them, padding included.
@@ -127,7 +127,7 @@ pub struct Damage {
     /// One sentence for a person.
     pub what: String,
     /// Who lost something.
-    pub groups: DamageOwners,
+    pub owners: DamageOwners,
 }
 
 /// Whose frames were in a damaged stretch.

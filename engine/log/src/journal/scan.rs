@@ -200,7 +200,7 @@ pub(crate) fn report(totals: Totals, mut files: Vec<FileInfo>) -> ScanReport {
         files,
         torn: totals.torn,
         damage: totals.damage,
-        groups: totals.groups,
+        writes: totals.writes,
         frames: totals.frames,
         bytes: totals.bytes,
         directories_damaged: totals.directories_damaged,

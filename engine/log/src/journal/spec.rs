@@ -19,7 +19,7 @@ pub struct JournalSpec {
     /// Files of the ring when it is formatted.
     pub files: usize,
     /// A write gathers appends up to this size, padding included; more only for one larger append.
-    pub write_group_bytes_max: usize,
+    pub write_bytes_max: usize,
     /// The largest single append, by [`frame_bytes`](super::frame_bytes) of its frames, and 40 bytes more for
     /// each group in it after the first.
     pub append_bytes_max: usize,

@@ -4,7 +4,7 @@ use flumen_model::node::limits::BLOCK_BYTES;
 use std::time::Duration;
 
 /// Buckets of the histogram of write sizes: bucket n counts writes of up to 4 KiB · 2ⁿ, the last all larger.
-pub const GROUP_SIZES: usize = 12;
+pub const WRITE_SIZE_BUCKETS: usize = 12;
 
 /// A write that takes longer held appends up.
 const SLOW: Duration = Duration::from_millis(5);
@@ -27,7 +27,7 @@ pub struct Stats {
     /// Files begun.
     pub files: u64,
     /// Writes by size; see [`GROUP_SIZES`].
-    pub sizes: [u64; GROUP_SIZES],
+    pub sizes: [u64; WRITE_SIZE_BUCKETS],
     /// Time that the device took for writes of more than 5 ms each, in microseconds, all of them together.
     pub slow_us: u64,
 }
@@ -40,7 +40,7 @@ impl Stats {
         self.padding += padding as u64;
         let blocks = bytes / BLOCK_BYTES;
         let bucket = blocks.next_power_of_two().trailing_zeros() as usize;
-        self.sizes[bucket.min(GROUP_SIZES - 1)] += 1;
+        self.sizes[bucket.min(WRITE_SIZE_BUCKETS - 1)] += 1;
     }
 
     /// Counts what the device took for a write.
@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn sizes_fall_into_buckets_of_doubling_blocks() {
         let mut stats = Stats::default();
-        for (blocks, bucket) in [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (256, 8), (1 << 20, GROUP_SIZES - 1)]
+        for (blocks, bucket) in
+            [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (256, 8), (1 << 20, WRITE_SIZE_BUCKETS - 1)]
         {
             let before = stats.sizes[bucket];
             stats.count_write(blocks * BLOCK_BYTES, 0);

@@ -37,7 +37,7 @@ pub(crate) struct Totals {
     pub(crate) durable: Lsn,
     pub(crate) torn: Option<Torn>,
     pub(crate) damage: Vec<Damage>,
-    pub(crate) groups: u64,
+    pub(crate) writes: u64,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
     pub(crate) directories_damaged: u64,
@@ -60,7 +60,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
 
     /// A live file begins; its writes begin at `data`.
     pub(crate) fn begin(&mut self, file: PathBuf, span: FileSpan, data: Lsn) {
-        self.visitor.file(span);
+        self.visitor.on_file(span);
         (self.file, self.first, self.file_end, self.only_marks) = (file, span.first, data, true);
         self.totals.end = self.totals.end.max(data);
     }
@@ -79,7 +79,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
                 self.frames_scratch.push(ScannedFrame { lsn: Lsn(header.lsn), frame });
             }
         }
-        self.totals.groups += 1;
+        self.totals.writes += 1;
         self.totals.frames += self.frames_scratch.len() as u64;
         self.totals.bytes += write.len() as u64;
         if found.directory_damaged {
@@ -87,14 +87,14 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
             self.totals.directories_damaged += 1;
         }
         if !self.frames_scratch.is_empty() {
-            self.visitor.group(start, &self.frames_scratch);
+            self.visitor.on_write(start, &self.frames_scratch);
         }
         self.frames_scratch.clear();
     }
 
     /// Lets the visitor wait after a write.
     pub(crate) async fn after_write(&mut self) -> Result<()> {
-        self.visitor.after_group().await
+        self.visitor.after_write().await
     }
 
     /// A block at `lsn` that begins no intact write.
@@ -152,7 +152,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
 
     fn report(&mut self, pieces: Vec<Damage>) {
         for damage in pieces {
-            self.visitor.lost(&damage);
+            self.visitor.on_corruption(&damage);
             self.totals.damage.push(damage);
         }
     }

@@ -11,7 +11,7 @@ mod writing;
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
-use flumen_model::{GroupId, Lsn, ShardId};
+use flumen_model::{Lsn, RaftGroupId, ShardId};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -30,7 +30,7 @@ fn small() -> JournalSpec {
         dir: "/data/0/journal".into(),
         file_bytes: 24 * 1024,
         files: 5,
-        write_group_bytes_max: 8 * 1024,
+        write_bytes_max: 8 * 1024,
         append_bytes_max: 3900,
         directory_id: Uuid::from_bytes([7; 16]),
         shard: ShardId(3),
@@ -92,17 +92,17 @@ struct Seen {
 }
 
 impl ScanVisitor for Seen {
-    fn file(&mut self, span: FileSpan) {
+    fn on_file(&mut self, span: FileSpan) {
         self.files.push(span.seq);
     }
 
-    fn group(&mut self, start: Lsn, frames: &[ScannedFrame]) {
+    fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]) {
         assert!(self.writes.last().is_none_or(|(before, _)| *before < start), "in the order of positions");
         assert!(self.lost.last().is_none_or(|lost| lost.to <= start), "damage in its place among the writes");
         self.writes.push((start, frames.to_vec()));
     }
 
-    fn lost(&mut self, damage: &Damage) {
+    fn on_corruption(&mut self, damage: &Damage) {
         self.lost.push(damage.clone());
     }
 }
@@ -145,7 +145,7 @@ fn frame(index: u64) -> Frame {
     let payload: Vec<u8> = (0..len).map(|at| (index as usize * 31 + at * 7) as u8).collect();
     Frame {
         kind: [FrameKind::Batch, FrameKind::Command, FrameKind::Noop][(index % 3) as usize],
-        group: GroupId(16 + index % 5),
+        raft_group: RaftGroupId(16 + index % 5),
         index,
         term: (index / 10) as u32 + 1,
         base_offset: index * 100,

@@ -12,13 +12,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::frame::{self, Frame, FrameKind};
-use super::group::{self, GroupBuilder};
 use super::queue::{LONG_BYTES, Queue, Taken};
 use super::report::{FileSpan, ScanReport};
 use super::ring::{Ring, Target};
 use super::scan;
 use super::spec::{self, JournalSpec};
 use super::stats::Stats;
+use super::write_builder::{self, WriteBuilder};
 
 /// An append's number. Appends become durable in the order of their tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,7 +82,7 @@ enum Work {
 /// The writer's scratch memory, used again for every write.
 #[derive(Default)]
 struct Desk {
-    builder: GroupBuilder,
+    builder: WriteBuilder,
     frames: Vec<Frame>,
 }
 
@@ -162,7 +162,7 @@ impl<H: IoBackend> Journal<H> {
             return Ticket { seq: state.queue.skip() };
         }
         let seq = state.queue.push(frames, lazy, state.shape.append_bytes_max);
-        if !state.writing || state.queue.fills(self.spec.write_group_bytes_max) {
+        if !state.writing || state.queue.fills(self.spec.write_bytes_max) {
             state.wake();
         }
         Ticket { seq }
@@ -290,7 +290,7 @@ impl<H: IoBackend> Journal<H> {
         let taken = self.take(desk, mark)?;
         let durability = self.state.borrow_mut().take_hurry();
         if mark {
-            desk.frames.push(group::own(FrameKind::Mark));
+            desk.frames.push(write_builder::internal_frame(FrameKind::Mark));
         }
         let measured = desk.builder.measure(&desk.frames);
         let bytes = measured.next_multiple_of(BLOCK_BYTES);
@@ -345,7 +345,7 @@ impl<H: IoBackend> Journal<H> {
 
     /// Builds the next write when a full one has gathered; else asks to be woken then.
     fn build_full(&self, desk: &mut Desk, cx: &mut Context<'_>) -> Option<Built<H::Buf>> {
-        let fills = self.state.borrow().queue.fills(self.spec.write_group_bytes_max);
+        let fills = self.state.borrow().queue.fills(self.spec.write_bytes_max);
         if fills && let Some(built) = self.build(desk, false) {
             return Some(built);
         }
@@ -359,7 +359,7 @@ impl<H: IoBackend> Journal<H> {
         let mut state = self.state.borrow_mut();
         let room = state.ring.room();
         let own = if mark { frame::frame_bytes(0) } else { 0 };
-        state.queue.take(own, self.spec.write_group_bytes_max as u64, room, &mut desk.frames)
+        state.queue.take(own, self.spec.write_bytes_max as u64, room, &mut desk.frames)
     }
 
     fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Taken, mark: bool) {

@@ -4,23 +4,23 @@
 use super::Replay;
 use super::references::{Found, References};
 use crate::frames;
-use crate::group_state::GroupState;
 use crate::journal::{Damage, FileSpan, Frame, FrameKind, ScanVisitor, ScannedFrame};
+use crate::raft_group_state::RaftGroupState;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
 use crate::shard_log::{ShardLogSpec, join_parts};
 use crate::ways;
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Lsn, Offset, Result};
+use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The first pass: each group's newest whole checkpoint, and how far its log start has come.
 pub(super) struct Survey<'a, R> {
-    bases: BTreeMap<GroupId, Base>,
-    resets: BTreeMap<GroupId, Reset>,
-    log_starts: BTreeMap<GroupId, Offset>,
-    parts: BTreeMap<GroupId, Parts>,
+    bases: BTreeMap<RaftGroupId, Base>,
+    resets: BTreeMap<RaftGroupId, Reset>,
+    log_starts: BTreeMap<RaftGroupId, Offset>,
+    parts: BTreeMap<RaftGroupId, Parts>,
     references: References,
     file_seq: u64,
     /// What this build cannot read.
@@ -64,11 +64,11 @@ pub(super) struct Base {
 }
 
 impl<R: Replay> ScanVisitor for Survey<'_, R> {
-    fn file(&mut self, span: FileSpan) {
+    fn on_file(&mut self, span: FileSpan) {
         self.file_seq = span.seq;
     }
 
-    fn group(&mut self, _: Lsn, frames: &[ScannedFrame]) {
+    fn on_write(&mut self, _: Lsn, frames: &[ScannedFrame]) {
         for scanned in frames {
             let frame = &scanned.frame;
             if frame.kind.is_entry()
@@ -86,9 +86,9 @@ impl<R: Replay> ScanVisitor for Survey<'_, R> {
         }
     }
 
-    fn lost(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &Damage) {}
 
-    async fn after_group(&mut self) -> Result<()> {
+    async fn after_write(&mut self) -> Result<()> {
         self.refused.take().map_or(Ok(()), Err)
     }
 }
@@ -108,36 +108,38 @@ impl<'a, R: Replay> Survey<'a, R> {
     }
 
     /// Each group's newest whole checkpoint, and where groups began anew.
-    pub(super) fn finish(mut self) -> (BTreeMap<GroupId, Base>, BTreeMap<GroupId, Reset>) {
-        for (group, log_start) in self.log_starts {
-            self.bases.entry(group).and_modify(|base| base.log_start = log_start);
+    pub(super) fn finish(mut self) -> (BTreeMap<RaftGroupId, Base>, BTreeMap<RaftGroupId, Reset>) {
+        for (raft_group, log_start) in self.log_starts {
+            self.bases.entry(raft_group).and_modify(|base| base.log_start = log_start);
         }
-        self.bases.iter_mut().for_each(|(group, base)| base.references = self.references.take(*group));
+        self.bases
+            .iter_mut()
+            .for_each(|(raft_group, base)| base.references = self.references.take(*raft_group));
         (self.bases, self.resets)
     }
 
     fn reset(&mut self, lsn: Lsn, frame: &Frame) {
-        self.bases.remove(&frame.group);
-        self.log_starts.remove(&frame.group);
-        self.references.take(frame.group);
+        self.bases.remove(&frame.raft_group);
+        self.log_starts.remove(&frame.raft_group);
+        self.references.take(frame.raft_group);
         let reset = Reset { lsn, checkpoint: frame.base_offset };
-        if self.parts.get(&frame.group).is_some_and(|parts| parts.sequence != reset.checkpoint) {
-            self.parts.remove(&frame.group);
+        if self.parts.get(&frame.raft_group).is_some_and(|parts| parts.sequence != reset.checkpoint) {
+            self.parts.remove(&frame.raft_group);
         }
-        self.resets.insert(frame.group, reset);
+        self.resets.insert(frame.raft_group, reset);
     }
 
     fn command(&mut self, frame: &Frame) {
         let entry = frames::to_entry(frame).expect("a command is an entry");
-        if let Some(to) = self.replay.log_start(frame.group, &entry) {
-            let highest = self.log_starts.entry(frame.group).or_default();
+        if let Some(to) = self.replay.log_start(frame.raft_group, &entry) {
+            let highest = self.log_starts.entry(frame.raft_group).or_default();
             *highest = to.max(*highest);
         }
     }
 
     fn part(&mut self, frame: &Frame) {
         let fresh = || Parts { sequence: frame.base_offset, file_seq: self.file_seq, pieces: Vec::new() };
-        let parts = self.parts.entry(frame.group).or_insert_with(fresh);
+        let parts = self.parts.entry(frame.raft_group).or_insert_with(fresh);
         if parts.sequence != frame.base_offset {
             *parts = fresh();
         }
@@ -147,7 +149,7 @@ impl<'a, R: Replay> Survey<'a, R> {
     }
 
     fn checkpoint(&mut self, lsn: Lsn, frame: &Frame) {
-        let parts = self.parts.remove(&frame.group).filter(|parts| parts.sequence == frame.base_offset);
+        let parts = self.parts.remove(&frame.raft_group).filter(|parts| parts.sequence == frame.base_offset);
         let (file_seq, pieces) =
             parts.map_or((self.file_seq, Vec::new()), |parts| (parts.file_seq, parts.pieces));
         // A checkpoint whose parts are not all here is none: the one before it counts.
@@ -157,7 +159,7 @@ impl<'a, R: Replay> Survey<'a, R> {
             }
             let state = join_parts(&pieces, &Bytes::copy_from_slice(&frame.payload));
             self.bases.insert(
-                frame.group,
+                frame.raft_group,
                 Base { lsn, file_seq, state, log_start: Offset(0), references: Vec::new() },
             );
         } else {
@@ -171,8 +173,8 @@ impl<'a, R: Replay> Survey<'a, R> {
 pub(super) fn restore_segments<B: IoBackend>(
     spec: &ShardLogSpec,
     open_files: &Rc<OpenFiles<B>>,
-    id: GroupId,
-    state: &GroupState,
+    id: RaftGroupId,
+    state: &RaftGroupState,
     log_start: Offset,
 ) -> Result<Segments<B>> {
     let segments_spec = SegmentsSpec {

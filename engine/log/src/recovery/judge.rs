@@ -3,11 +3,11 @@
 use super::Replay;
 use super::replayer::Replayer;
 use super::replaying::Replaying;
-use crate::group_state::Damaged;
 use crate::journal::{Damage, DamageOwners, FrameKind, Owner};
+use crate::raft_group_state::Damaged;
 use crate::ways;
 use flumen_io::IoBackend;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use std::collections::BTreeSet;
 
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
@@ -17,7 +17,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     pub(super) fn judge(&mut self, damage: &[Damage]) {
         let mut lost_tails = BTreeSet::new();
         for one in damage {
-            match &one.groups {
+            match &one.owners {
                 DamageOwners::Known(owners) => {
                     ways::take(ways::OWNERS_KNOWN);
                     for owner in owners {
@@ -27,48 +27,51 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                 DamageOwners::Unknown => {
                     ways::take(ways::OWNERS_UNKNOWN);
                     self.traces.lost_unknown();
-                    for (id, group) in &self.groups {
-                        if group.base < one.to && (group.proven < one.to || !group.is_alone) {
-                            Self::suspect(*id, group, one);
+                    for (id, raft_group) in &self.raft_groups {
+                        if raft_group.base < one.to && (raft_group.proven < one.to || !raft_group.is_alone) {
+                            Self::suspect(*id, raft_group, one);
                             lost_tails.insert(*id);
                         }
                     }
                 }
             }
         }
-        let partitions = lost_tails.iter().filter(|id| !id.is_state()).map(|id| &self.groups[id]);
-        partitions.filter(|group| group.is_alone).for_each(|group| group.log.note_lost_tail());
+        let partitions = lost_tails.iter().filter(|id| !id.is_state()).map(|id| &self.raft_groups[id]);
+        partitions
+            .filter(|raft_group| raft_group.is_alone)
+            .for_each(|raft_group| raft_group.log.note_lost_tail());
     }
 
-    fn judge_known(&mut self, damage: &Damage, owner: &Owner, lost_tails: &mut BTreeSet<GroupId>) {
-        let (id, had) = (owner.group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
-        let Some(group) = self.groups.get(&id) else {
+    fn judge_known(&mut self, damage: &Damage, owner: &Owner, lost_tails: &mut BTreeSet<RaftGroupId>) {
+        let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
+        let Some(raft_group) = self.raft_groups.get(&id) else {
             ways::take(ways::STATE_LOST);
             tracing::error!(group = id.0, what = damage.what, "the whole state of a group is lost");
             self.traces.damaged(id);
             return;
         };
-        let vote_lost =
-            had(FrameKind::HardState) && group.hard_state_proven < damage.from && group.base < damage.from;
-        let entries_lost = match group.is_alone {
-            true => group.last_index() < owner.last_index,
+        let vote_lost = had(FrameKind::HardState)
+            && raft_group.hard_state_proven < damage.from
+            && raft_group.base < damage.from;
+        let entries_lost = match raft_group.is_alone {
+            true => raft_group.last_index() < owner.last_index,
             false => owner.last_index > 0,
         };
-        if group.base < damage.to && (entries_lost || vote_lost || had(FrameKind::Reset)) {
+        if raft_group.base < damage.to && (entries_lost || vote_lost || had(FrameKind::Reset)) {
             if vote_lost {
                 ways::take(ways::VOTE_LOST);
             }
-            Self::suspect(id, group, damage);
+            Self::suspect(id, raft_group, damage);
             lost_tails.extend(entries_lost.then_some(id));
         } else {
             ways::take(ways::DAMAGE_OUTLIVED);
         }
     }
 
-    fn suspect(id: GroupId, group: &Replaying<B>, damage: &Damage) {
-        if group.log.damaged().is_none() {
-            let from = group.log.high_watermark();
-            group.log.set_damaged(Some(Damaged { from, to: from }));
+    fn suspect(id: RaftGroupId, raft_group: &Replaying<B>, damage: &Damage) {
+        if raft_group.log.damaged().is_none() {
+            let from = raft_group.log.high_watermark();
+            raft_group.log.set_damaged(Some(Damaged { from, to: from }));
         }
         tracing::error!(group = id.0, file = %damage.file.display(), position = damage.position, what = damage.what,
             "acked data may be lost: the partition is read-only up to it");

@@ -4,13 +4,13 @@
 
 use super::Replay;
 use super::replayer::Replayer;
-use crate::group_state::Damaged;
 use crate::journal::{Frame, FrameKind, ScannedFrame};
+use crate::raft_group_state::Damaged;
 use crate::reference::{Reference, Spot};
 use crate::segment::SegmentDamage;
 use crate::ways;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
 /// Raft index, term and spot of a reference.
@@ -18,7 +18,7 @@ pub(super) type Found = (u64, u32, Spot);
 
 /// The references that no later frame has replaced, by group and in order.
 #[derive(Default)]
-pub(super) struct References(BTreeMap<GroupId, Vec<Found>>);
+pub(super) struct References(BTreeMap<RaftGroupId, Vec<Found>>);
 
 impl References {
     /// Takes the next entry of the journal, of any kind.
@@ -26,25 +26,25 @@ impl References {
     /// # Errors
     /// A reference that this build cannot read.
     pub(super) fn entry(&mut self, frame: &Frame) -> Result<()> {
-        if let Some(found) = self.0.get_mut(&frame.group) {
+        if let Some(found) = self.0.get_mut(&frame.raft_group) {
             found.truncate(found.partition_point(|(index, ..)| *index < frame.index));
         }
         if frame.kind == FrameKind::Reference {
-            self.0.entry(frame.group).or_default().push((frame.index, frame.term, decode(frame)?.spot));
+            self.0.entry(frame.raft_group).or_default().push((frame.index, frame.term, decode(frame)?.spot));
         }
         Ok(())
     }
 
-    pub(super) fn take(&mut self, group: GroupId) -> Vec<Found> {
-        self.0.remove(&group).unwrap_or_default()
+    pub(super) fn take(&mut self, raft_group: RaftGroupId) -> Vec<Found> {
+        self.0.remove(&raft_group).unwrap_or_default()
     }
 }
 
 fn decode(frame: &Frame) -> Result<Reference> {
-    Reference::decode(&frame.payload).filter(|_| !frame.group.is_state()).ok_or_else(|| {
+    Reference::decode(&frame.payload).filter(|_| !frame.raft_group.is_state()).ok_or_else(|| {
         let message = format!(
             "the journal keeps batches of group {} outside of itself in a way that this build cannot read: start a newer version",
-            frame.group
+            frame.raft_group
         );
         Error::new(Code::Unsupported, message)
     })
@@ -59,8 +59,8 @@ pub(super) struct Unread {
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Puts a frame back that may be a reference.
     pub(super) async fn read_back(&mut self, ScannedFrame { lsn, mut frame }: ScannedFrame) -> Result<()> {
-        let is_void = self.resets.get(&frame.group).is_some_and(|reset| reset.voids(lsn, &frame));
-        let log = self.groups.get(&frame.group).map(|group| group.log.clone());
+        let is_void = self.resets.get(&frame.raft_group).is_some_and(|reset| reset.voids(lsn, &frame));
+        let log = self.raft_groups.get(&frame.raft_group).map(|raft_group| raft_group.log.clone());
         let log = log.filter(|log| !is_void && frame.index > log.state().start.index.0);
         if let Some(segments) = log.as_ref().and_then(|log| log.segments())
             && frame.kind == FrameKind::Reference
@@ -81,27 +81,31 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     pub(super) fn pass_unread(&mut self, frame: &Frame) -> Result<()> {
         ways::take(ways::NOT_READ_BACK);
         let unread = self.unread.take().expect("it was tried");
-        if self.groups[&frame.group].is_alone {
+        if self.raft_groups[&frame.raft_group].is_alone {
             self.jump_gap(frame)?;
-            let log = &self.groups[&frame.group].log;
+            let log = &self.raft_groups[&frame.raft_group].log;
             let (from, mut point) = (log.high_watermark(), log.state().start.clone());
             let to = Offset(frame.base_offset).plus(u64::from(frame.last_offset_delta) + 1);
             log.note_gap(Damaged { from, to: to.max(from) });
             point.index.0 = frame.index;
             log.set_point(&point);
         }
-        self.groups.get_mut(&frame.group).expect("the caller has found it").unread.get_or_insert(unread);
+        self.raft_groups
+            .get_mut(&frame.raft_group)
+            .expect("the caller has found it")
+            .unread
+            .get_or_insert(unread);
         Ok(())
     }
 
     /// Groups that lack a batch in the end are damaged. Nothing is logged: those of deleted topics do.
-    pub(super) fn judge_unread(&mut self) -> BTreeMap<GroupId, SegmentDamage> {
+    pub(super) fn judge_unread(&mut self) -> BTreeMap<RaftGroupId, SegmentDamage> {
         let mut damages = BTreeMap::new();
-        for (&id, group) in &mut self.groups {
-            let Some(Unread { damage, .. }) = group.unread.take() else { continue };
-            if group.log.damaged().is_none() {
-                let from = group.log.high_watermark();
-                group.log.set_damaged(Some(Damaged { from, to: from }));
+        for (&id, raft_group) in &mut self.raft_groups {
+            let Some(Unread { damage, .. }) = raft_group.unread.take() else { continue };
+            if raft_group.log.damaged().is_none() {
+                let from = raft_group.log.high_watermark();
+                raft_group.log.set_damaged(Some(Damaged { from, to: from }));
             }
             damages.insert(id, damage);
         }

@@ -6,15 +6,15 @@ use super::references::Unread;
 use super::replaying::Replaying;
 use super::{Replay, Traces};
 use crate::frames;
-use crate::group_log::GroupLog;
-use crate::group_state::{Damaged, GroupState};
 use crate::journal::{Damage, FileSpan, Frame, FrameKind, ScanVisitor, ScannedFrame};
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::{Damaged, RaftGroupState};
 use crate::segment::OpenFiles;
 use crate::shard_log::{RollLimits, ShardLogSpec};
 use crate::ways;
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_model::{Code, Error, GroupId, Lsn, Offset, Result};
+use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, EntryKind, Point};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,11 +23,11 @@ use std::rc::Rc;
 pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
     pub(super) backend: B,
     spec: ShardLogSpec,
-    pub(super) groups: BTreeMap<GroupId, Replaying<B>>,
-    pub(super) resets: BTreeMap<GroupId, Reset>,
-    pub(super) by_file: BTreeMap<u64, Vec<GroupId>>,
+    pub(super) raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
+    pub(super) resets: BTreeMap<RaftGroupId, Reset>,
+    pub(super) by_file: BTreeMap<u64, Vec<RaftGroupId>>,
     pub(super) traces: Traces,
-    unspread: Vec<Rc<GroupLog<B>>>,
+    unspread: Vec<Rc<RaftGroupLog<B>>>,
     /// The frames of a write with references, until they can be read back.
     waiting: Vec<ScannedFrame>,
     /// Why the reference that is being put back has no batch.
@@ -39,11 +39,11 @@ pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
 }
 
 impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
-    fn file(&mut self, span: FileSpan) {
+    fn on_file(&mut self, span: FileSpan) {
         self.file_seq = span.seq;
     }
 
-    fn group(&mut self, _: Lsn, frames: &[ScannedFrame]) {
+    fn on_write(&mut self, _: Lsn, frames: &[ScannedFrame]) {
         if frames.iter().any(|scanned| scanned.frame.kind == FrameKind::Reference) {
             return self.waiting.extend_from_slice(frames);
         }
@@ -54,9 +54,9 @@ impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
         }
     }
 
-    fn lost(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &Damage) {}
 
-    async fn after_group(&mut self) -> Result<()> {
+    async fn after_write(&mut self) -> Result<()> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
@@ -73,12 +73,12 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         backend: B,
         spec: ShardLogSpec,
         open_files: &Rc<OpenFiles<B>>,
-        (bases, resets): (BTreeMap<GroupId, Base>, BTreeMap<GroupId, Reset>),
+        (bases, resets): (BTreeMap<RaftGroupId, Base>, BTreeMap<RaftGroupId, Reset>),
         replay: &'a mut R,
     ) -> Result<Self> {
-        let (mut groups, mut traces) = (BTreeMap::new(), Traces::default());
+        let (mut raft_groups, mut traces) = (BTreeMap::new(), Traces::default());
         for (id, base) in bases {
-            let state = GroupState::decode(base.state, id)?;
+            let state = RaftGroupState::decode(base.state, id)?;
             traces.found(id, state.replica);
             replay.restore(id, &state)?;
             let segments = match id.is_state() {
@@ -90,14 +90,14 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             {
                 segments.iter().for_each(|segments| segments.restore_reference(index, term, spot));
             }
-            let log = Rc::new(GroupLog::new(id, state, segments));
-            groups.insert(id, Replaying::new(log, base.lsn, base.file_seq));
+            let log = Rc::new(RaftGroupLog::new(id, state, segments));
+            raft_groups.insert(id, Replaying::new(log, base.lsn, base.file_seq));
         }
         let by_file = BTreeMap::new();
         Ok(Replayer {
             backend,
             spec,
-            groups,
+            raft_groups,
             resets,
             by_file,
             traces,
@@ -116,11 +116,11 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         if matches!(frame.kind, FrameKind::Directory | FrameKind::Mark) {
             return Ok(());
         }
-        if self.resets.get(&frame.group).is_some_and(|reset| reset.voids(lsn, frame)) {
+        if self.resets.get(&frame.raft_group).is_some_and(|reset| reset.voids(lsn, frame)) {
             ways::take(ways::VOID);
             return Ok(());
         }
-        let Some(group) = self.groups.get_mut(&frame.group) else {
+        let Some(raft_group) = self.raft_groups.get_mut(&frame.raft_group) else {
             // No checkpoint of it is left, not even its birth: it was removed long ago, or its state is lost.
             ways::take(ways::NO_CHECKPOINT);
             self.traces.frame(frame);
@@ -129,74 +129,79 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         let is_entry = frame.kind.is_entry();
         // Who is alone now may have had company: this was cut off before its checkpoint.
         let is_overruled = |start: &Point| frame.index > start.index.0 && frame.term < start.term.0;
-        if is_entry && group.is_alone && lsn < group.base && is_overruled(&group.log.state().start) {
+        if is_entry
+            && raft_group.is_alone
+            && lsn < raft_group.base
+            && is_overruled(&raft_group.log.state().start)
+        {
             return Ok(());
         }
-        if is_entry && !group.is_alone {
-            group.log.replaced_from(frame.index);
-            group.unread.take_if(|unread| unread.index >= frame.index);
+        if is_entry && !raft_group.is_alone {
+            raft_group.log.replaced_from(frame.index);
+            raft_group.unread.take_if(|unread| unread.index >= frame.index);
         }
-        if group.log.touched(file_seq, if is_entry { frame.index } else { 0 }) {
-            self.by_file.entry(file_seq).or_default().push(frame.group);
+        if raft_group.log.touched(file_seq, if is_entry { frame.index } else { 0 }) {
+            self.by_file.entry(file_seq).or_default().push(frame.raft_group);
         }
         match frame.kind {
-            FrameKind::Checkpoint if lsn == group.base => {
-                let covered = group.log.state().start.index.0.min(frame.index);
-                group.log.checkpointed(group.base_file_seq, covered);
-                group.commit = group.commit.max(group.log.state().hard_state.commit.0);
+            FrameKind::Checkpoint if lsn == raft_group.base => {
+                let covered = raft_group.log.state().start.index.0.min(frame.index);
+                raft_group.log.checkpointed(raft_group.base_file_seq, covered);
+                raft_group.commit = raft_group.commit.max(raft_group.log.state().hard_state.commit.0);
             }
             FrameKind::HardState => {
-                if lsn > group.base {
-                    group.log.set_hard_state(frames::to_hard_state(frame));
-                    group.hard_state_proven = lsn;
+                if lsn > raft_group.base {
+                    raft_group.log.set_hard_state(frames::to_hard_state(frame));
+                    raft_group.hard_state_proven = lsn;
                 }
-                group.commit = group.commit.max(frame.index);
+                raft_group.commit = raft_group.commit.max(frame.index);
             }
-            FrameKind::Point => group.begin_behind(lsn, &frames::to_point(frame)?),
+            FrameKind::Point => raft_group.begin_behind(lsn, &frames::to_point(frame)?),
             _ if is_entry => self.entry(lsn, frame)?,
             _ => {}
         }
-        self.apply_committed(frame.group)
+        self.apply_committed(frame.raft_group)
     }
 
     fn entry(&mut self, lsn: Lsn, frame: &Frame) -> Result<()> {
-        let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
-        if frame.index <= group.log.state().start.index.0 {
-            if lsn > group.base {
-                group.proven = lsn;
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        if frame.index <= raft_group.log.state().start.index.0 {
+            if lsn > raft_group.base {
+                raft_group.proven = lsn;
             }
-            if !group.is_alone {
+            if !raft_group.is_alone {
                 // It took the place of all that follows it, and is in the checkpoint.
-                group.pending.clear();
+                raft_group.pending.clear();
             }
             return Ok(());
         }
         // A new leader's entry replaces the suffix from its index on.
-        while group.pending.back().is_some_and(|last| last.index.0 >= frame.index) {
+        while raft_group.pending.back().is_some_and(|last| last.index.0 >= frame.index) {
             ways::take(ways::REPLACED_SUFFIX);
-            group.pending.pop_back();
+            raft_group.pending.pop_back();
         }
         // A disk that lost writes and said nothing leaves two histories; what came first counts.
-        let is_stranger =
-            group.is_alone && frame.kind.has_offsets() && Offset(frame.base_offset) < group.end_offset();
-        if is_stranger || (group.is_alone && frame.index > group.last_index() + 1) {
+        let is_stranger = raft_group.is_alone
+            && frame.kind.has_offsets()
+            && Offset(frame.base_offset) < raft_group.end_offset();
+        if is_stranger || (raft_group.is_alone && frame.index > raft_group.last_index() + 1) {
             self.jump_gap(frame)?;
         }
-        let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
         if is_stranger {
             // Nothing will ever be applied of it.
-            group.log.replaced_from(frame.index);
+            raft_group.log.replaced_from(frame.index);
             return Ok(());
         }
         if frame.kind == FrameKind::Reference {
             return self.pass_unread(frame);
         }
-        group.proven = group.proven.max(lsn);
+        raft_group.proven = raft_group.proven.max(lsn);
         let mut entry = frames::to_entry(frame).expect("the caller has asked");
         // The scan's large read buffer must not be held by a small batch.
         entry.data = Bytes::copy_from_slice(&entry.data);
-        group.is_alone &= entry.kind != EntryKind::Conf;
-        group.pending.push_back(entry);
+        raft_group.is_alone &= entry.kind != EntryKind::Conf;
+        raft_group.pending.push_back(entry);
         Ok(())
     }
 
@@ -204,35 +209,35 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
     /// gap is served, what comes behind it is kept for the day when the loss is accepted.
     pub(super) fn jump_gap(&mut self, frame: &Frame) -> Result<()> {
         ways::take(ways::GAP);
-        let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
-        group.commit = group.commit.max(group.last_index());
-        self.apply_committed(frame.group)?;
-        let group = self.groups.get_mut(&frame.group).expect("the caller has found it");
-        let from = group.log.high_watermark();
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        raft_group.commit = raft_group.commit.max(raft_group.last_index());
+        self.apply_committed(frame.raft_group)?;
+        let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
+        let from = raft_group.log.high_watermark();
         let to = if frame.kind.has_offsets() { Offset(frame.base_offset) } else { from };
-        group.log.note_gap(Damaged { from, to: to.max(from) });
-        let mut point = group.log.state().start.clone();
+        raft_group.log.note_gap(Damaged { from, to: to.max(from) });
+        let mut point = raft_group.log.state().start.clone();
         point.index.0 = frame.index - 1;
-        group.log.set_point(&point);
+        raft_group.log.set_point(&point);
         Ok(())
     }
 
-    fn apply_committed(&mut self, id: GroupId) -> Result<()> {
-        let group = self.groups.get_mut(&id).expect("the caller has found it");
+    fn apply_committed(&mut self, id: RaftGroupId) -> Result<()> {
+        let raft_group = self.raft_groups.get_mut(&id).expect("the caller has found it");
         // A change of configuration, and all behind it, is left to the driver: only it knows what it does.
         let ours = |entry: &Entry, commit: u64| entry.index.0 <= commit && entry.kind != EntryKind::Conf;
-        while group.pending.front().is_some_and(|entry| ours(entry, group.commit)) {
-            let entry = group.pending.pop_front().expect("a front was there");
-            if !group.follows_on(&entry) {
+        while raft_group.pending.front().is_some_and(|entry| ours(entry, raft_group.commit)) {
+            let entry = raft_group.pending.pop_front().expect("a front was there");
+            if !raft_group.follows_on(&entry) {
                 continue;
             }
-            let bytes = group.apply(&entry);
+            let bytes = raft_group.apply(&entry);
             if let Some(to) = self.replay.apply(id, &entry)? {
-                group.log.move_log_start(to);
+                raft_group.log.move_log_start(to);
             }
             self.cached_bytes += bytes;
-            if bytes > 0 && !group.log.spread_queued.replace(true) {
-                self.unspread.push(group.log.clone());
+            if bytes > 0 && !raft_group.log.spread_queued.replace(true) {
+                self.unspread.push(raft_group.log.clone());
             }
         }
         Ok(())

@@ -2,20 +2,20 @@
 
 use super::references::Unread;
 use super::trail::Trail;
-use super::{RecoveredGroup, Replay};
-use crate::group_log::GroupLog;
-use crate::group_state::{Damaged, GroupState};
+use super::{RecoveredRaftGroup, Replay};
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::{Damaged, RaftGroupState};
 use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
-use flumen_model::{GroupId, Lsn, Offset, Result};
+use flumen_model::{Lsn, Offset, RaftGroupId, Result};
 use flumen_replication::{Entry, EntryKind, HardState, Point, Restored};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// One group in the second pass.
 pub(super) struct Replaying<B: IoBackend> {
-    pub(super) log: Rc<GroupLog<B>>,
+    pub(super) log: Rc<RaftGroupLog<B>>,
     pub(super) base: Lsn,
     /// The journal file where its checkpoint begins.
     pub(super) base_file_seq: u64,
@@ -35,7 +35,7 @@ pub(super) struct Replaying<B: IoBackend> {
 
 impl<B: IoBackend> Replaying<B> {
     /// A group as its checkpoint at `base` left it.
-    pub(super) fn new(log: Rc<GroupLog<B>>, base: Lsn, base_file_seq: u64) -> Replaying<B> {
+    pub(super) fn new(log: Rc<RaftGroupLog<B>>, base: Lsn, base_file_seq: u64) -> Replaying<B> {
         let commit = log.state().start.index.0;
         let is_alone = log.state().start.conf.is_sole_voter(log.state().replica);
         let trail = Trail::new(log.state().start.clone());
@@ -100,7 +100,7 @@ impl<B: IoBackend> Replaying<B> {
 
     /// What a sole voter has durably is committed, whether or not it had the time to note that. A change of
     /// configuration, and all behind it, is left to the driver.
-    pub(super) fn apply_durable(&mut self, id: GroupId, replay: &mut impl Replay) -> Result<()> {
+    pub(super) fn apply_durable(&mut self, id: RaftGroupId, replay: &mut impl Replay) -> Result<()> {
         let is_sole = self.log.state().start.conf.is_sole_voter(self.log.state().replica);
         while let Some(entry) = self.pending.pop_front_if(|entry| is_sole && entry.kind != EntryKind::Conf) {
             ways::take(ways::DURABLE_APPLIED);
@@ -136,7 +136,7 @@ impl<B: IoBackend> Replaying<B> {
     }
 
     /// A disk that loses writes and says nothing leaves a log that contradicts itself: it is damaged, and never guessed.
-    pub(super) fn cross_examine(&self, id: GroupId) {
+    pub(super) fn cross_examine(&self, id: RaftGroupId) {
         if self.log.damaged().is_none()
             && let Err(what) = self.check()
         {
@@ -148,7 +148,7 @@ impl<B: IoBackend> Replaying<B> {
 
     /// A Raft log that starts at the applied point.
     pub(super) fn restored(&self) -> Restored {
-        let GroupState { hard_state, start: applied, .. } = self.log.state().clone();
+        let RaftGroupState { hard_state, start: applied, .. } = self.log.state().clone();
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
         let (mut last, applied) = ((applied.index, applied.term), applied.index);
         let (start, mut terms) = self.trail.start();
@@ -162,10 +162,10 @@ impl<B: IoBackend> Replaying<B> {
         Restored { hard_state, applied, start, confs: Vec::new(), entries, terms, last }
     }
 
-    pub(super) fn finish(self) -> RecoveredGroup<B> {
+    pub(super) fn finish(self) -> RecoveredRaftGroup<B> {
         let restored = self.log.damaged().is_none().then(|| self.restored());
         self.log.set_replayed(self.trail.into_entries());
-        RecoveredGroup { log: self.log, restored }
+        RecoveredRaftGroup { log: self.log, restored }
     }
 }
 

@@ -8,7 +8,7 @@ mod outcome;
 mod voters;
 
 use super::*;
-use crate::group_state::Damaged;
+use crate::raft_group_state::Damaged;
 use crate::segment::ReadBudget;
 use crate::shard_log::{LogEvents, RollLimits};
 use crate::superblock::{FORMAT_VERSION, Superblock};
@@ -21,7 +21,7 @@ use flumen_model::{PartitionNumber, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
 use std::sync::mpsc;
 
-const GROUP: GroupId = GroupId::FIRST_DATA;
+const RAFT_GROUP: RaftGroupId = RaftGroupId::FIRST_DATA;
 const REPLICA: ReplicaId = ReplicaId(7);
 const DATA: &str = "/data";
 const TOPIC: TopicId = TopicId(uuid::Uuid::from_u128(5));
@@ -47,30 +47,30 @@ fn one_of_three() -> Point {
 struct Quiet;
 
 impl LogEvents for Quiet {
-    fn durable(&self, _: &[(GroupId, u64)]) {}
+    fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
-    fn machine_snapshot(&self, _: GroupId) -> Option<Bytes> {
+    fn machine_snapshot(&self, _: RaftGroupId) -> Option<Bytes> {
         Some(Bytes::new())
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, _: GroupId) -> RollLimits {
+    fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: 1 << 20, segment_ms: u64::MAX }
     }
 }
 
 impl Replay for Quiet {
-    fn restore(&mut self, _: GroupId, _: &GroupState) -> Result<()> {
+    fn restore(&mut self, _: RaftGroupId, _: &RaftGroupState) -> Result<()> {
         Ok(())
     }
 
-    fn apply(&mut self, group: GroupId, entry: &Entry) -> Result<Option<Offset>> {
-        Ok(self.log_start(group, entry))
+    fn apply(&mut self, raft_group: RaftGroupId, entry: &Entry) -> Result<Option<Offset>> {
+        Ok(self.log_start(raft_group, entry))
     }
 
     /// A command is a log start.
-    fn log_start(&self, _: GroupId, entry: &Entry) -> Option<Offset> {
+    fn log_start(&self, _: RaftGroupId, entry: &Entry) -> Option<Offset> {
         let to = (entry.kind == EntryKind::Command).then(|| entry.data[..].try_into().expect("eight bytes"));
         to.map(|to| Offset(u64::from_le_bytes(to)))
     }
@@ -156,7 +156,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         // Ten are applied when the rot is noted, five more are acked, and nothing says that these are committed.
         recovered.log.write(&log, 1, &write(0..10, 11));
         (0..10).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
@@ -169,9 +169,9 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
     for seed in [2, 3] {
         run(&world, seed, |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let group = &recovered.groups[0];
-            assert!(group.restored.is_none(), "it neither leads nor votes");
-            let log = group.log.clone();
+            let raft_group = &recovered.raft_groups[0];
+            assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+            let log = raft_group.log.clone();
             assert_eq!(log.damaged(), Some(Damaged { from: Offset(4), to: Offset(4) }));
             assert_eq!(log.high_watermark(), Offset(15));
             let segments = log.segments().expect("a partition");
@@ -194,16 +194,16 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
 struct Large(usize);
 
 impl LogEvents for Large {
-    fn durable(&self, _: &[(GroupId, u64)]) {}
+    fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
-    fn machine_snapshot(&self, _: GroupId) -> Option<Bytes> {
+    fn machine_snapshot(&self, _: RaftGroupId) -> Option<Bytes> {
         Some(vec![7; self.0].into())
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
-        Quiet.roll_limits(group)
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
+        Quiet.roll_limits(raft_group)
     }
 }
 
@@ -219,7 +219,8 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
         run(&world, 1, move |backend| async move {
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
-            let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+            let log =
+                recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
             let events: Rc<dyn LogEvents> = Rc::new(Large(10 << 20));
             for (done, events) in [(2, &Large(small) as &dyn LogEvents), (3, &*events)] {
                 recovered.log.checkpoint(&log, events).await.expect("space");
@@ -230,8 +231,8 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
             assert_eq!(recovered.log.journal().current_seq(), 2);
             assert!(recovered.log.free_oldest(&events).await.expect("space"));
             // The next file that is begun says which are live.
-            let other = GroupId(GROUP.0 + 1);
-            let log = recovered.log.create_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
+            let other = RaftGroupId(RAFT_GROUP.0 + 1);
+            let log = recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
             recovered.log.checkpoint(&log, &*events).await.expect("space");
             recovered.log.close();
             writer.await.expect("sound");
@@ -239,11 +240,11 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
         for seed in [2, 3] {
             run(&world, seed, move |backend| async move {
                 let (recovered, writer) = opened(&backend).await;
-                assert_eq!(recovered.groups.len(), 2, "behind one of {small} bytes");
+                assert_eq!(recovered.raft_groups.len(), 2, "behind one of {small} bytes");
                 let events: Rc<dyn LogEvents> = Rc::new(Quiet);
                 // Recovery knows as well where the checkpoint began.
                 assert!(recovered.log.free_oldest(&events).await.expect("space"));
-                let log = recovered.log.group(GroupId(GROUP.0 + 1)).expect("it is there");
+                let log = recovered.log.raft_group(RaftGroupId(RAFT_GROUP.0 + 1)).expect("it is there");
                 recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
                 recovered.log.close();
                 writer.await.expect("sound");
@@ -255,51 +256,62 @@ fn a_checkpoint_in_parts_lives_as_long_as_the_file_of_its_first_part() {
 #[test]
 fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
     let world = MemWorld::new();
-    let other = GroupId(GROUP.0 + 1);
+    let other = RaftGroupId(RAFT_GROUP.0 + 1);
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.traces.lost(GROUP, REPLICA, true), None, "nothing was ever born here");
+        assert_eq!(recovered.traces.lost(RAFT_GROUP, REPLICA, true), None, "nothing was ever born here");
         // As if the file with the birth had been freed too early.
         recovered.log.write(
-            &GroupLog::new(GROUP, GroupState::birth(TOPIC, PartitionNumber(0), REPLICA, birth()), None),
+            &RaftGroupLog::new(
+                RAFT_GROUP,
+                RaftGroupState::birth(TOPIC, PartitionNumber(0), REPLICA, birth()),
+                None,
+            ),
             1,
             &write(3..10, 11),
         );
-        recovered.log.create_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
+        recovered.log.create_raft_group(other, TOPIC, PartitionNumber(1), REPLICA, birth());
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let lost = recovered.traces.lost(GROUP, REPLICA, true).expect("its frames are there");
+        let lost = recovered.traces.lost(RAFT_GROUP, REPLICA, true).expect("its frames are there");
         assert_eq!((lost.end, lost.index_max), (Offset(10), Index(11)));
         assert_eq!(
-            recovered.traces.lost(GroupId(other.0 + 1), ReplicaId(REPLICA.0 + 1), true),
+            recovered.traces.lost(RaftGroupId(other.0 + 1), ReplicaId(REPLICA.0 + 1), true),
             None,
             "a newer group is new"
         );
-        recovered.log.create_lost_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth(), lost);
+        recovered.log.create_lost_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth(), lost);
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 3, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group =
-            recovered.groups.iter().find(|group| group.log.group() == GROUP).expect("it is there now");
-        assert!(group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(0), to: Offset(10) }));
-        group.log.accept_loss();
-        assert_eq!(group.log.high_watermark(), Offset(10));
-        recovered.log.checkpoint(&group.log, &Quiet).await.expect("space");
+        let raft_group = recovered
+            .raft_groups
+            .iter()
+            .find(|raft_group| raft_group.log.raft_group() == RAFT_GROUP)
+            .expect("it is there now");
+        assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(0), to: Offset(10) }));
+        raft_group.log.accept_loss();
+        assert_eq!(raft_group.log.high_watermark(), Offset(10));
+        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 4, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = recovered.groups.iter().find(|group| group.log.group() == GROUP).expect("it is there");
-        assert!(group.restored.is_some() && group.log.damaged().is_none());
-        assert_eq!(group.log.high_watermark(), Offset(10), "it goes on behind what was lost");
+        let raft_group = recovered
+            .raft_groups
+            .iter()
+            .find(|raft_group| raft_group.log.raft_group() == RAFT_GROUP)
+            .expect("it is there");
+        assert!(raft_group.restored.is_some() && raft_group.log.damaged().is_none());
+        assert_eq!(raft_group.log.high_watermark(), Offset(10), "it goes on behind what was lost");
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -312,7 +324,7 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..2, 3));
         // As if the disk had swallowed the write of the new term.
         let write = Write { hard_state: None, entries: vec![later()], ..write(0..0, 3) };
@@ -322,19 +334,19 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        assert!(group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(2), to: Offset(2) }));
-        group.log.accept_loss();
-        recovered.log.checkpoint(&group.log, &Quiet).await.expect("space");
+        let raft_group = &recovered.raft_groups[0];
+        assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(2), to: Offset(2) }));
+        raft_group.log.accept_loss();
+        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 3, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let restored = recovered.groups[0].restored.clone().expect("it leads again");
+        let restored = recovered.raft_groups[0].restored.clone().expect("it leads again");
         assert_eq!((restored.check(), restored.hard_state.term), (Ok(()), Term(2)));
-        assert_eq!(recovered.groups[0].log.high_watermark(), Offset(3), "what is there stays");
+        assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(3), "what is there stays");
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -352,7 +364,7 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         let segments = log.segments().expect("a partition");
         let take = |number, entries: Vec<Entry>| {
             let commit = entries.last().expect("there are some").index.0;
@@ -375,7 +387,7 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let log = &recovered.groups[0].log;
+        let log = &recovered.raft_groups[0].log;
         let segments = log.segments().expect("a partition");
         segments.trim(&backend, log.log_start()).await.expect("deletes");
         segments.evict(usize::MAX);
@@ -394,7 +406,7 @@ fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         // As if the disk had lost the last two for one start, and shown them again at the next.
         let again = |offset: u64| Entry { index: Index(offset + 4), ..entry(offset) };
@@ -404,9 +416,9 @@ fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        assert!(group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(5), to: Offset(5) }));
+        let raft_group = &recovered.raft_groups[0];
+        assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(5), to: Offset(5) }));
         recovered.log.close();
         writer.await.expect("sound");
     });

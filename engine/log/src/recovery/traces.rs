@@ -2,7 +2,7 @@
 //! lost its state, and must never be taken for new. It decides neither: only the metadata know which groups there are.
 
 use crate::journal::Frame;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_replication::{Index, ReplicaId, Term};
 use std::collections::BTreeMap;
 
@@ -20,20 +20,20 @@ pub struct Lost {
 /// When a replica was born, by its group and id: state groups come first, in their own order; all others in that of the ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Born {
-    State(GroupId),
+    State(RaftGroupId),
     Data(ReplicaId),
 }
 
 impl Born {
-    fn new(group: GroupId, replica: ReplicaId) -> Born {
-        if group.is_state() { Born::State(group) } else { Born::Data(replica) }
+    fn new(raft_group: RaftGroupId, replica: ReplicaId) -> Born {
+        if raft_group.is_state() { Born::State(raft_group) } else { Born::Data(replica) }
     }
 }
 
 /// Groups without a checkpoint, and how far births had come.
 #[derive(Clone, Debug, Default)]
 pub struct Traces {
-    headless: BTreeMap<GroupId, Lost>,
+    headless: BTreeMap<RaftGroupId, Lost>,
     /// The newest replica that is here.
     newest: Option<Born>,
     /// Something is lost, and whose it was cannot be told.
@@ -48,20 +48,20 @@ impl Traces {
     ///
     /// Where a group has frames and no state, the replica that is asked for first after a start is taken for theirs.
     /// A member of a cluster voids the frames of what it removes, so that none are left when the group comes back.
-    pub fn lost(&self, group: GroupId, replica: ReplicaId, at_start: bool) -> Option<Lost> {
-        let born = Born::new(group, replica);
+    pub fn lost(&self, raft_group: RaftGroupId, replica: ReplicaId, at_start: bool) -> Option<Lost> {
+        let born = Born::new(raft_group, replica);
         let born = || (Some(born) < self.newest || at_start && self.unknown).then(Lost::default);
-        self.headless.get(&group).copied().or_else(born)
+        self.headless.get(&raft_group).copied().or_else(born)
     }
 
     /// A group with a checkpoint.
-    pub(super) fn found(&mut self, group: GroupId, replica: ReplicaId) {
-        self.newest = self.newest.max(Some(Born::new(group, replica)));
+    pub(super) fn found(&mut self, raft_group: RaftGroupId, replica: ReplicaId) {
+        self.newest = self.newest.max(Some(Born::new(raft_group, replica)));
     }
 
     /// A group of which only damage tells.
-    pub(super) fn damaged(&mut self, group: GroupId) {
-        self.headless.entry(group).or_default();
+    pub(super) fn damaged(&mut self, raft_group: RaftGroupId) {
+        self.headless.entry(raft_group).or_default();
     }
 
     /// Damage that does not tell whose frames it had.
@@ -71,7 +71,7 @@ impl Traces {
 
     /// A frame of a group without a checkpoint.
     pub(super) fn frame(&mut self, frame: &Frame) {
-        let lost = self.headless.entry(frame.group).or_default();
+        let lost = self.headless.entry(frame.raft_group).or_default();
         lost.term_max = lost.term_max.max(Term(frame.term));
         if frame.kind.is_entry() {
             lost.index_max = lost.index_max.max(Index(frame.index));
@@ -89,10 +89,10 @@ mod tests {
     use crate::journal::FrameKind;
     use bytes::Bytes;
 
-    fn batch(group: u64, index: u64, base_offset: u64) -> Frame {
+    fn batch(raft_group: u64, index: u64, base_offset: u64) -> Frame {
         Frame {
             kind: FrameKind::Batch,
-            group: GroupId(group),
+            raft_group: RaftGroupId(raft_group),
             index,
             term: 3,
             base_offset,
@@ -104,30 +104,30 @@ mod tests {
     #[test]
     fn a_replica_below_the_newest_was_born_and_one_above_is_new_whatever_its_group() {
         let mut traces = Traces::default();
-        assert_eq!(traces.lost(GroupId(16), ReplicaId(16), true), None);
-        traces.found(GroupId(18), ReplicaId(30));
-        assert_eq!(traces.lost(GroupId(19), ReplicaId(29), false), Some(Lost::default()));
-        assert_eq!(traces.lost(GroupId(17), ReplicaId(31), true), None, "an old group moves in");
+        assert_eq!(traces.lost(RaftGroupId(16), ReplicaId(16), true), None);
+        traces.found(RaftGroupId(18), ReplicaId(30));
+        assert_eq!(traces.lost(RaftGroupId(19), ReplicaId(29), false), Some(Lost::default()));
+        assert_eq!(traces.lost(RaftGroupId(17), ReplicaId(31), true), None, "an old group moves in");
         traces.lost_unknown();
-        let lost = traces.lost(GroupId(17), ReplicaId(31), true);
+        let lost = traces.lost(RaftGroupId(17), ReplicaId(31), true);
         assert_eq!(lost, Some(Lost::default()), "it may have been in what is lost");
-        assert_eq!(traces.lost(GroupId(17), ReplicaId(31), false), None, "it was made since");
+        assert_eq!(traces.lost(RaftGroupId(17), ReplicaId(31), false), None, "it was made since");
     }
 
     #[test]
     fn state_groups_are_born_first_in_their_own_order_whatever_their_replicas_ids() {
         let mut traces = Traces::default();
-        traces.found(GroupId::METADATA, ReplicaId(1));
+        traces.found(RaftGroupId::METADATA, ReplicaId(1));
         assert_eq!(
-            traces.lost(GroupId::POSITIONS, ReplicaId(1), true),
+            traces.lost(RaftGroupId::POSITIONS, ReplicaId(1), true),
             None,
             "a crash came between the births"
         );
-        traces.found(GroupId::POSITIONS, ReplicaId(1));
-        assert_eq!(traces.lost(GroupId::METADATA, ReplicaId(1), true), Some(Lost::default()));
-        traces.found(GroupId::POSITIONS, ReplicaId(u64::MAX));
+        traces.found(RaftGroupId::POSITIONS, ReplicaId(1));
+        assert_eq!(traces.lost(RaftGroupId::METADATA, ReplicaId(1), true), Some(Lost::default()));
+        traces.found(RaftGroupId::POSITIONS, ReplicaId(u64::MAX));
         assert_eq!(
-            traces.lost(GroupId(16), ReplicaId(16), true),
+            traces.lost(RaftGroupId(16), ReplicaId(16), true),
             None,
             "a directory that took a number over"
         );
@@ -139,9 +139,9 @@ mod tests {
         traces.frame(&batch(20, 7, 100));
         traces.frame(&batch(20, 6, 90));
         let lost = Lost { end: Offset(105), index_max: Index(7), term_max: Term(3) };
-        assert_eq!(traces.lost(GroupId(20), ReplicaId(40), false), Some(lost));
-        traces.damaged(GroupId(30));
-        assert_eq!(traces.lost(GroupId(30), ReplicaId(40), false), Some(Lost::default()));
-        assert_eq!(traces.lost(GroupId(29), ReplicaId(40), false), None, "nothing tells of it");
+        assert_eq!(traces.lost(RaftGroupId(20), ReplicaId(40), false), Some(lost));
+        traces.damaged(RaftGroupId(30));
+        assert_eq!(traces.lost(RaftGroupId(30), ReplicaId(40), false), Some(Lost::default()));
+        assert_eq!(traces.lost(RaftGroupId(29), ReplicaId(40), false), None, "nothing tells of it");
     }
 }

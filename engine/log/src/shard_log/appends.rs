@@ -2,48 +2,48 @@
 
 use super::{LogEvents, ShardLog};
 use crate::frames;
-use crate::group_log::GroupLog;
 use crate::journal::{Durable, Frame};
+use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, Result};
+use flumen_model::{RaftGroupId, Result};
 use flumen_replication::{Point, Write};
 use std::rc::Rc;
 
 /// What one journal append was for.
 pub(super) enum InFlight {
     Ready {
-        group: GroupId,
+        raft_group: RaftGroupId,
         number: u64,
         /// The first and the last of its entries.
         indexes: Option<(u64, u64)>,
     },
     Part {
-        group: GroupId,
+        raft_group: RaftGroupId,
     },
     Checkpoint {
-        group: GroupId,
+        raft_group: RaftGroupId,
         point: Point,
     },
     /// What the journal had of the group before is void; its log begins behind this index.
     Anew {
-        group: GroupId,
+        raft_group: RaftGroupId,
         index: u64,
     },
     /// Entries that were written before, from the first to the last.
     Again {
-        group: GroupId,
+        raft_group: RaftGroupId,
         indexes: Option<(u64, u64)>,
     },
 }
 
 impl InFlight {
-    pub(super) fn group(&self) -> GroupId {
+    pub(super) fn raft_group(&self) -> RaftGroupId {
         match self {
-            InFlight::Ready { group, .. }
-            | InFlight::Part { group }
-            | InFlight::Checkpoint { group, .. }
-            | InFlight::Anew { group, .. }
-            | InFlight::Again { group, .. } => *group,
+            InFlight::Ready { raft_group, .. }
+            | InFlight::Part { raft_group }
+            | InFlight::Checkpoint { raft_group, .. }
+            | InFlight::Anew { raft_group, .. }
+            | InFlight::Again { raft_group, .. } => *raft_group,
         }
     }
 }
@@ -74,15 +74,15 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Panics
     /// When it has a point: that is for [`ShardLog::install`].
-    pub fn write(&self, log: &GroupLog<B>, number: u64, write: &Write) {
+    pub fn write(&self, log: &RaftGroupLog<B>, number: u64, write: &Write) {
         assert!(write.point.is_none(), "a point is installed");
-        let group = log.group();
+        let raft_group = log.raft_group();
         if let Some(hard_state) = write.hard_state {
             log.set_hard_state(hard_state);
         }
-        let ready = InFlight::Ready { group, number, indexes: indexes(write) };
+        let ready = InFlight::Ready { raft_group, number, indexes: indexes(write) };
         let append =
-            Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(group, write), ready) };
+            Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(raft_group, write), ready) };
         match self.plan_run(log, write) {
             Some(run) => self.begin_run(run, append),
             None => self.append(append),
@@ -91,7 +91,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Queues an append behind all others of its group.
     pub(super) fn append(&self, append: Append) {
-        if self.once.holds(append.what.group()) {
+        if self.once.holds(append.what.raft_group()) {
             self.once.hold(append, false);
         } else {
             self.queue(append);
@@ -130,7 +130,7 @@ impl<B: IoBackend> ShardLog<B> {
             .await
     }
 
-    fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(GroupId, u64)>) {
+    fn on_durable(&self, durable: &Durable, events: &dyn LogEvents, readys: &mut Vec<(RaftGroupId, u64)>) {
         loop {
             let next = {
                 let mut in_flight = self.in_flight.borrow_mut();
@@ -140,34 +140,34 @@ impl<B: IoBackend> ShardLog<B> {
                 in_flight.pop_front().expect("a front was there").1
             };
             match next {
-                InFlight::Ready { group, number, indexes } => {
-                    self.touch(group, durable.file_seq, indexes);
-                    readys.push((group, number));
+                InFlight::Ready { raft_group, number, indexes } => {
+                    self.touch(raft_group, durable.file_seq, indexes);
+                    readys.push((raft_group, number));
                 }
-                InFlight::Part { group } => {
-                    self.touch(group, durable.file_seq, None);
-                    if let Some(log) = self.group(group) {
+                InFlight::Part { raft_group } => {
+                    self.touch(raft_group, durable.file_seq, None);
+                    if let Some(log) = self.raft_group(raft_group) {
                         log.part_durable(durable.file_seq);
                     }
                 }
-                InFlight::Checkpoint { group, point } => {
-                    self.touch(group, durable.file_seq, None);
-                    if let Some(log) = self.group(group) {
+                InFlight::Checkpoint { raft_group, point } => {
+                    self.touch(raft_group, durable.file_seq, None);
+                    if let Some(log) = self.raft_group(raft_group) {
                         log.checkpointed(durable.file_seq, point.index.0);
                     }
                     self.bump(|stats| stats.checkpoints += 1);
-                    events.checkpointed(group, point);
+                    events.checkpointed(raft_group, point);
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Anew { group, index } => {
-                    if let Some(log) = self.group(group) {
+                InFlight::Anew { raft_group, index } => {
+                    if let Some(log) = self.raft_group(raft_group) {
                         log.replaced_from(0);
-                        self.touch(group, durable.file_seq, None);
+                        self.touch(raft_group, durable.file_seq, None);
                         log.checkpointed(durable.file_seq, index);
                     }
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Again { group, indexes } => self.touch(group, durable.file_seq, indexes),
+                InFlight::Again { raft_group, indexes } => self.touch(raft_group, durable.file_seq, indexes),
             }
         }
         if self.awaits_commits.get() || self.journal.free_files() < self.free_files_wanted() {
@@ -175,13 +175,13 @@ impl<B: IoBackend> ShardLog<B> {
         }
     }
 
-    fn touch(&self, group: GroupId, file_seq: u64, indexes: Option<(u64, u64)>) {
-        let Some(log) = self.group(group) else { return };
+    fn touch(&self, raft_group: RaftGroupId, file_seq: u64, indexes: Option<(u64, u64)>) {
+        let Some(log) = self.raft_group(raft_group) else { return };
         if let Some((first, _)) = indexes {
             log.replaced_from(first);
         }
         if log.touched(file_seq, indexes.map_or(0, |(_, last)| last)) {
-            self.by_file.borrow_mut().entry(file_seq).or_default().push(group);
+            self.by_file.borrow_mut().entry(file_seq).or_default().push(raft_group);
         }
     }
 }

@@ -3,14 +3,14 @@
 
 use super::appends::Append;
 use super::{InFlight, LogEvents, ShardLog};
-use crate::group_log::GroupLog;
-use crate::group_state::GroupState;
 use crate::journal::{Frame, FrameKind, frame_bytes};
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::RaftGroupState;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
-use flumen_model::{GroupId, Result};
+use flumen_model::{RaftGroupId, Result};
 use flumen_replication::Point;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -34,13 +34,13 @@ impl<B: IoBackend> ShardLog<B> {
     /// Files that leave as much room for appends as all groups' checkpoints take. With too few, each that is freed would fill the
     /// next with checkpoints, for ever.
     fn files_needed(&self) -> usize {
-        let bytes: usize = self.groups.borrow().values().map(|log| log.checkpoint_bytes.get()).sum();
+        let bytes: usize = self.raft_groups.borrow().values().map(|log| log.checkpoint_bytes.get()).sum();
         self.free_files_wanted() + (2 * bytes as u64).div_ceil(self.spec.journal_file_bytes) as usize
     }
 
     /// Whether a group has more in no segment than its checkpoint may carry. All together carry one journal file at most.
-    pub(super) fn has_much_unspread(&self, log: &GroupLog<B>) -> bool {
-        let share = self.spec.journal_file_bytes / self.groups.borrow().len().max(1) as u64;
+    pub(super) fn has_much_unspread(&self, log: &RaftGroupLog<B>) -> bool {
+        let share = self.spec.journal_file_bytes / self.raft_groups.borrow().len().max(1) as u64;
         log.segments()
             .is_some_and(|segments| segments.unspread_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
     }
@@ -48,7 +48,8 @@ impl<B: IoBackend> ShardLog<B> {
     /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups that are due get a checkpoint at once.
     pub async fn run_checkpointer(self: Rc<Self>, events: Rc<dyn LogEvents>) -> Result<()> {
         while !self.closing.get() {
-            let logs: Vec<_> = self.due.take().into_iter().filter_map(|group| self.group(group)).collect();
+            let logs: Vec<_> =
+                self.due.take().into_iter().filter_map(|raft_group| self.raft_group(raft_group)).collect();
             self.checkpoint_all(&logs, u64::MAX, &events).await?;
             let is_done =
                 self.journal.free_files() >= self.free_files_wanted() || !self.free_oldest(&events).await?;
@@ -59,8 +60,8 @@ impl<B: IoBackend> ShardLog<B> {
         Ok(())
     }
 
-    pub(super) fn checkpoint_soon(&self, group: GroupId) {
-        if self.due.borrow_mut().insert(group) {
+    pub(super) fn checkpoint_soon(&self, raft_group: RaftGroupId) {
+        if self.due.borrow_mut().insert(raft_group) {
             self.checkpoint_wake.notify_all();
         }
     }
@@ -71,8 +72,9 @@ impl<B: IoBackend> ShardLog<B> {
         else {
             return Ok(false);
         };
-        let groups = self.by_file.borrow_mut().remove(&oldest.seq).unwrap_or_default();
-        let logs: Vec<_> = groups.into_iter().filter_map(|group| self.group(group)).collect();
+        let raft_groups = self.by_file.borrow_mut().remove(&oldest.seq).unwrap_or_default();
+        let logs: Vec<_> =
+            raft_groups.into_iter().filter_map(|raft_group| self.raft_group(raft_group)).collect();
         let mut open = logs.clone();
         let mut since = self.backend.now();
         while logs.iter().any(|log| log.needs(oldest.seq)) {
@@ -98,7 +100,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Waits until something is committed or durable. What a group without a quorum has open is put aside after a while.
     async fn wait_for_commits(
         &self,
-        open: &[Rc<GroupLog<B>>],
+        open: &[Rc<RaftGroupLog<B>>],
         since: &mut Mono,
         events: &dyn LogEvents,
     ) -> Result<()> {
@@ -121,7 +123,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Checkpoints those that still need a file, a few at a time: a bounded number of segments is synced at once.
     async fn checkpoint_all(
         self: &Rc<Self>,
-        logs: &[Rc<GroupLog<B>>],
+        logs: &[Rc<RaftGroupLog<B>>],
         file_seq: u64,
         events: &Rc<dyn LogEvents>,
     ) -> Result<()> {
@@ -150,9 +152,9 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Spreads a group's batches unless they are few, makes them durable and queues the group's checkpoint.
-    pub async fn checkpoint(&self, log: &Rc<GroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
+    pub async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
         let life = log.life();
-        if let Some(machine) = events.large_machine(log.group()) {
+        if let Some(machine) = events.large_machine(log.raft_group()) {
             log.checkpoint_bytes.set(machine.bytes);
             self.checkpoint_in_parts(log, machine).await;
             return Ok(());
@@ -160,7 +162,7 @@ impl<B: IoBackend> ShardLog<B> {
         if self.has_much_unspread(log) {
             self.spread(log, events, true).await?;
         }
-        let Some(machine) = events.machine_snapshot(log.group()).filter(|_| !log.is_removed()) else {
+        let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };
         // One instant: applied point, segments and machine belong together.
@@ -173,30 +175,30 @@ impl<B: IoBackend> ShardLog<B> {
         if !log.is_removed() && log.life() == life {
             // A vote or term that was queued meanwhile must not be taken back by an older one in this checkpoint.
             state.hard_state = log.state().hard_state;
-            self.append_state(log.group(), &state);
+            self.append_state(log.raft_group(), &state);
         }
         Ok(())
     }
 
     /// Queues a checkpoint: whole when it is small, else in parts that let other groups' appends between them.
-    pub(super) fn append_state(&self, group: GroupId, state: &GroupState) {
-        let last = self.append_parts(group, state);
-        self.append(Append::new(vec![last], InFlight::Checkpoint { group, point: state.start.clone() }));
+    pub(super) fn append_state(&self, raft_group: RaftGroupId, state: &RaftGroupState) {
+        let last = self.append_parts(raft_group, state);
+        self.append(Append::new(vec![last], InFlight::Checkpoint { raft_group, point: state.start.clone() }));
     }
 
     /// Queues all parts of a checkpoint but the last, which it returns.
-    pub(super) fn append_parts(&self, group: GroupId, state: &GroupState) -> Frame {
+    pub(super) fn append_parts(&self, raft_group: RaftGroupId, state: &RaftGroupState) -> Frame {
         let whole = state.encode();
-        self.group(group).iter().for_each(|log| log.checkpoint_bytes.set(frame_bytes(whole.len())));
+        self.raft_group(raft_group).iter().for_each(|log| log.checkpoint_bytes.set(frame_bytes(whole.len())));
         let point = state.start.clone();
         let sequence = self.next_checkpoint();
-        let frame = |kind, part, payload| part_frame(kind, group, &point, sequence, part, payload);
+        let frame = |kind, part, payload| part_frame(kind, raft_group, &point, sequence, part, payload);
         let part_bytes = PART_BYTES_MAX;
         let parts = whole.len().div_ceil(part_bytes).max(1);
         for part in 0..parts - 1 {
             let piece = whole.slice(part * part_bytes..(part + 1) * part_bytes);
             let frames = vec![frame(FrameKind::CheckpointPart, part as u32, piece)];
-            self.append(Append::new(frames, InFlight::Part { group }));
+            self.append(Append::new(frames, InFlight::Part { raft_group }));
         }
         frame(FrameKind::Checkpoint, parts as u32 - 1, whole.slice((parts - 1) * part_bytes..))
     }
@@ -212,7 +214,7 @@ impl<B: IoBackend> ShardLog<B> {
 /// The frame of a checkpoint's part.
 pub(super) fn part_frame(
     kind: FrameKind,
-    group: GroupId,
+    raft_group: RaftGroupId,
     point: &Point,
     sequence: u64,
     part: u32,
@@ -220,7 +222,7 @@ pub(super) fn part_frame(
 ) -> Frame {
     Frame {
         kind,
-        group,
+        raft_group,
         index: point.index.0,
         term: point.term.0,
         base_offset: sequence,

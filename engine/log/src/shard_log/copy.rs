@@ -2,8 +2,8 @@
 
 use super::fill::checked;
 use super::{LogEvents, ShardLog};
-use crate::group_log::GroupLog;
-use crate::group_state::GroupState;
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::RaftGroupState;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, Result};
@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
     /// Takes over an image's term and log start, and what it says of the records up to `end`, which are here.
-    pub fn follow_image(&self, log: &GroupLog<B>, image: &GroupState, end: Offset) {
+    pub fn follow_image(&self, log: &RaftGroupLog<B>, image: &RaftGroupState, end: Offset) {
         let mut state = log.state().clone();
         state.start.index = state.start.index.max(image.start.index);
         state.start.term = state.start.term.max(image.start.term);
@@ -28,8 +28,8 @@ impl<B: IoBackend> ShardLog<B> {
     /// [`Code::Corrupt`] for what is none, or what the disk says.
     pub async fn copy(
         &self,
-        log: &Rc<GroupLog<B>>,
-        image: &GroupState,
+        log: &Rc<RaftGroupLog<B>>,
+        image: &RaftGroupState,
         (runs, end): (&[Bytes], Offset),
         events: &dyn LogEvents,
     ) -> Result<()> {
@@ -43,7 +43,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_image(log, image, end);
-        segments.spread(&self.backend, true, events.roll_limits(log.group())).await?;
+        segments.spread(&self.backend, true, events.roll_limits(log.raft_group())).await?;
         segments.evict(usize::MAX);
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! the newer ones as often as a segment is full. Each such step is durable. What is committed meanwhile goes its usual way.
 
 use super::{LogEvents, RollLimits, ShardLog};
-use crate::group_log::GroupLog;
+use crate::raft_group_log::RaftGroupLog;
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 /// One group's missing records on their way.
 pub struct Filling<B: IoBackend> {
-    log: Rc<GroupLog<B>>,
+    log: Rc<RaftGroupLog<B>>,
     part: Rc<Segments<B>>,
     /// All that was missing below is in the part, or was deleted.
     next: Offset,
@@ -38,7 +38,7 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Panics
     /// For a group without records.
-    pub async fn begin_fill(&self, log: &Rc<GroupLog<B>>) -> Filling<B> {
+    pub async fn begin_fill(&self, log: &Rc<RaftGroupLog<B>>) -> Filling<B> {
         let part = log.segments().expect("only records are ever missing").begin_part().await;
         Filling { log: log.clone(), part, next: Offset(0) }
     }
@@ -60,10 +60,10 @@ impl<B: IoBackend> ShardLog<B> {
             filling.next = end.clamp(from, to);
         }
         let (log, part) = (&filling.log, &filling.part);
-        let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.group()) };
+        let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
         part.spread(&self.backend, true, roll).await?;
         part.evict(usize::MAX);
-        let segment_bytes = events.roll_limits(log.group()).segment_bytes.min(FILL_SEGMENT_BYTES);
+        let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(FILL_SEGMENT_BYTES);
         match filling.wanted().is_none() || part.stored_bytes() >= segment_bytes {
             true => self.join(filling, events).await,
             false => Ok(()),
@@ -99,7 +99,7 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn rotten(&self, log: &GroupLog<B>) -> Result<Option<(Offset, Offset)>> {
+    pub async fn rotten(&self, log: &RaftGroupLog<B>) -> Result<Option<(Offset, Offset)>> {
         match log.segments() {
             Some(segments) => segments.rotten(&self.backend, &self.budget, log.log_start()).await,
             None => Ok(None),
@@ -112,7 +112,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// [`Code::Corrupt`] for what is none or does not fit; anything else is a failed device.
     pub async fn rewrite(
         &self,
-        log: &GroupLog<B>,
+        log: &RaftGroupLog<B>,
         (from, to): (Offset, Offset),
         (runs, end): (&[Bytes], Offset),
     ) -> Result<()> {

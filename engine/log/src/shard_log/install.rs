@@ -4,13 +4,13 @@
 use super::appends::{Append, indexes};
 use super::{InFlight, LogEvents, ShardLog};
 use crate::frames;
-use crate::group_log::GroupLog;
-use crate::group_state::GroupState;
 use crate::journal::Frame;
+use crate::raft_group_log::RaftGroupLog;
+use crate::raft_group_state::RaftGroupState;
 use crate::superblock::Feature;
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, Offset, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use flumen_replication::{HardState, Term, Write};
 use std::rc::Rc;
 
@@ -40,7 +40,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// When the write has no point, or one below what is applied here.
     pub async fn install(
         &self,
-        log: &Rc<GroupLog<B>>,
+        log: &Rc<RaftGroupLog<B>>,
         number: u64,
         write: &Write,
         image: Image,
@@ -71,10 +71,10 @@ impl<B: IoBackend> ShardLog<B> {
         let hard_state = HardState { commit: known.commit.max(point.index), ..known };
         let end = state.next_offset;
         let mut state =
-            GroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
+            RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
-        let ready = InFlight::Ready { group: log.group(), number, indexes: indexes(write) };
-        self.append_anew(log.group(), &state, frames::of_write(log.group(), write), Some(ready));
+        let ready = InFlight::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
+        self.append_anew(log.raft_group(), &state, frames::of_write(log.raft_group(), write), Some(ready));
         log.begin_anew(state);
         Ok(())
     }
@@ -83,15 +83,15 @@ impl<B: IoBackend> ShardLog<B> {
     /// all parts but the last go ahead; without the last they mean nothing.
     pub(super) fn append_anew(
         &self,
-        group: GroupId,
-        state: &GroupState,
+        raft_group: RaftGroupId,
+        state: &RaftGroupState,
         behind: Vec<Frame>,
         also: Option<InFlight>,
     ) {
-        let last = self.append_parts(group, state);
-        let reset = frames::of_reset(group, last.base_offset);
+        let last = self.append_parts(raft_group, state);
+        let reset = frames::of_reset(raft_group, last.base_offset);
         let frames = [reset, last].into_iter().chain(behind).collect();
-        let anew = InFlight::Anew { group, index: state.start.index.0 };
+        let anew = InFlight::Anew { raft_group, index: state.start.index.0 };
         self.append(Append { also, ..Append::new(frames, anew) });
     }
 }

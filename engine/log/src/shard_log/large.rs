@@ -4,8 +4,8 @@
 use super::checkpointer::part_frame;
 use super::{InFlight, ShardLog};
 use crate::frames;
-use crate::group_log::GroupLog;
 use crate::journal::{FrameKind, Ticket};
+use crate::raft_group_log::RaftGroupLog;
 use bytes::{BufMut, BytesMut};
 use flumen_io::IoBackend;
 use flumen_model::Pieces;
@@ -17,10 +17,10 @@ const PART_BYTES: usize = 64 * 1024;
 impl<B: IoBackend> ShardLog<B> {
     /// Queues the checkpoint of a group without segments; the applied point is that of this call. A crash or the node's end
     /// in the middle leaves the one before.
-    pub(super) async fn checkpoint_in_parts(&self, log: &GroupLog<B>, machine: Pieces) {
+    pub(super) async fn checkpoint_in_parts(&self, log: &RaftGroupLog<B>, machine: Pieces) {
         log.forget_machine();
         let (state, life) = (log.state().clone(), log.life());
-        let (group, point, sequence) = (log.group(), state.start.clone(), self.next_checkpoint());
+        let (raft_group, point, sequence) = (log.raft_group(), state.start.clone(), self.next_checkpoint());
         // The machine comes last: its length, and its bytes.
         let mut ready = BytesMut::from(&state.encode()[..]);
         ready.truncate(ready.len() - size_of::<u32>());
@@ -32,9 +32,9 @@ impl<B: IoBackend> ShardLog<B> {
             while ready.len() >= PART_BYTES && left > PART_BYTES {
                 let part = ready.split_to(PART_BYTES).freeze();
                 left -= PART_BYTES;
-                let frame = part_frame(FrameKind::CheckpointPart, group, &point, sequence, number, part);
+                let frame = part_frame(FrameKind::CheckpointPart, raft_group, &point, sequence, number, part);
                 let ticket = self.journal.append(vec![frame]);
-                self.in_flight.borrow_mut().push_back((ticket, InFlight::Part { group }));
+                self.in_flight.borrow_mut().push_back((ticket, InFlight::Part { raft_group }));
                 number += 1;
                 if !self.is_written(ticket).await || log.is_removed() || log.life() != life {
                     return;
@@ -42,12 +42,12 @@ impl<B: IoBackend> ShardLog<B> {
             }
         }
         assert_eq!(ready.len(), left, "a snapshot has as many bytes as it says");
-        let last = part_frame(FrameKind::Checkpoint, group, &point, sequence, number, ready.freeze());
+        let last = part_frame(FrameKind::Checkpoint, raft_group, &point, sequence, number, ready.freeze());
         // What was voted meanwhile lies before the end of this checkpoint, which says less: so it is said again behind it.
         let vote = Write { hard_state: Some(log.state().hard_state), ..Write::default() };
-        let frames = std::iter::once(last).chain(frames::of_write(group, &vote));
+        let frames = std::iter::once(last).chain(frames::of_write(raft_group, &vote));
         let ticket = self.journal.append(frames);
-        self.in_flight.borrow_mut().push_back((ticket, InFlight::Checkpoint { group, point }));
+        self.in_flight.borrow_mut().push_back((ticket, InFlight::Checkpoint { raft_group, point }));
     }
 
     /// Waits until an append is durable; false when the log closes before.

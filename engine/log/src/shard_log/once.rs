@@ -4,13 +4,13 @@
 
 use super::ShardLog;
 use super::appends::Append;
-use crate::group_log::GroupLog;
 use crate::journal::{FrameKind, frame_bytes};
+use crate::raft_group_log::RaftGroupLog;
 use crate::reference::{Reference, Spot};
 use crate::segment::{BatchRef, Gate, Run, Segments};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::RUN_BYTES_IN_FLIGHT_MAX;
-use flumen_model::{Code, GroupId, Offset, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use flumen_replication::{EntryKind, Write};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,19 +37,19 @@ struct Held {
 pub(super) struct Once {
     /// The directory has the feature.
     pub(super) is_on: Cell<bool>,
-    held: RefCell<BTreeMap<GroupId, VecDeque<Held>>>,
+    held: RefCell<BTreeMap<RaftGroupId, VecDeque<Held>>>,
     pub(super) held_bytes: Cell<usize>,
     next_number: Cell<u64>,
     device: Gate,
     /// When the device got the runs that it has not done yet.
     writing_since: RefCell<BTreeMap<u64, Mono>>,
     /// Groups that may be referred to.
-    referred: RefCell<BTreeSet<GroupId>>,
+    referred: RefCell<BTreeSet<RaftGroupId>>,
     bytes_since_checkpoints: Cell<u64>,
 }
 
 impl Once {
-    pub(super) fn new(referred: BTreeSet<GroupId>) -> Once {
+    pub(super) fn new(referred: BTreeSet<RaftGroupId>) -> Once {
         Once {
             is_on: Cell::new(false),
             held: RefCell::default(),
@@ -62,8 +62,8 @@ impl Once {
         }
     }
 
-    pub(super) fn holds(&self, group: GroupId) -> bool {
-        self.held.borrow().contains_key(&group)
+    pub(super) fn holds(&self, raft_group: RaftGroupId) -> bool {
+        self.held.borrow().contains_key(&raft_group)
     }
 
     pub(super) fn holds_any(&self) -> bool {
@@ -75,26 +75,31 @@ impl Once {
         let bytes = append.frames.iter().map(|frame| frame_bytes(frame.payload.len())).sum();
         self.held_bytes.set(self.held_bytes.get() + bytes);
         let mut held = self.held.borrow_mut();
-        held.entry(append.what.group()).or_default().push_back(Held { number, append, bytes, is_waiting });
+        held.entry(append.what.raft_group()).or_default().push_back(Held {
+            number,
+            append,
+            bytes,
+            is_waiting,
+        });
         number
     }
 
     /// The next append of a group that may go to the journal.
-    fn release(&self, group: GroupId) -> Option<Append> {
+    fn release(&self, raft_group: RaftGroupId) -> Option<Append> {
         let mut held = self.held.borrow_mut();
-        let line = held.get_mut(&group)?;
+        let line = held.get_mut(&raft_group)?;
         let first = line.pop_front_if(|first| !first.is_waiting)?;
         if line.is_empty() {
-            held.remove(&group);
+            held.remove(&raft_group);
         }
         self.held_bytes.set(self.held_bytes.get() - first.bytes);
         Some(first.append)
     }
 
     /// Ends an append's wait; its batches at these spots become references.
-    fn landed(&self, group: GroupId, number: u64, spots: &[(u64, Spot)]) {
+    fn landed(&self, raft_group: RaftGroupId, number: u64, spots: &[(u64, Spot)]) {
         let mut held = self.held.borrow_mut();
-        let line = held.get_mut(&group).into_iter().flatten();
+        let line = held.get_mut(&raft_group).into_iter().flatten();
         let Some(one) = line.into_iter().find(|one| one.number == number) else { return };
         one.is_waiting = false;
         let mut spots = spots.iter().peekable();
@@ -107,8 +112,8 @@ impl Once {
     }
 
     /// Drops what is held of a group.
-    pub(super) fn forget(&self, group: GroupId) {
-        let line = self.held.borrow_mut().remove(&group);
+    pub(super) fn forget(&self, raft_group: RaftGroupId) {
+        let line = self.held.borrow_mut().remove(&raft_group);
         let bytes: usize = line.iter().flatten().map(|one| one.bytes).sum();
         self.held_bytes.set(self.held_bytes.get() - bytes);
     }
@@ -121,7 +126,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// The run of a Ready's batches, if they are one.
-    pub(super) fn plan_run(&self, log: &GroupLog<B>, write: &Write) -> Option<Run<B>> {
+    pub(super) fn plan_run(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<Run<B>> {
         let (segments, first) = (log.segments()?, write.entries.first()?.index.0);
         segments.replace_from(first);
         let bytes_min = self.spec.limits.write_once_bytes_min;
@@ -145,8 +150,9 @@ impl<B: IoBackend> ShardLog<B> {
     /// Bytes of all batches that the journal refers to; groups that have none any more are not asked again.
     fn referred_bytes(&self) -> u64 {
         let mut sum = 0;
-        self.once.referred.borrow_mut().retain(|group| {
-            let bytes = self.group(*group).and_then(|log| log.segments().map(Segments::referred_bytes));
+        self.once.referred.borrow_mut().retain(|raft_group| {
+            let bytes =
+                self.raft_group(*raft_group).and_then(|log| log.segments().map(Segments::referred_bytes));
             sum += bytes.unwrap_or(0);
             bytes > Some(0)
         });
@@ -155,16 +161,16 @@ impl<B: IoBackend> ShardLog<B> {
 
     fn checkpoint_referred(&self) {
         self.once.bytes_since_checkpoints.set(0);
-        self.once.referred.borrow().iter().for_each(|group| self.checkpoint_soon(*group));
+        self.once.referred.borrow().iter().for_each(|raft_group| self.checkpoint_soon(*raft_group));
     }
 
     /// Writes a run, and its append behind it.
     pub(super) fn begin_run(&self, run: Run<B>, append: Append) {
-        let (group, once) = (append.what.group(), &self.once);
-        let log = self.group(group).expect("a group that is written to is here");
+        let (raft_group, once) = (append.what.raft_group(), &self.once);
+        let log = self.raft_group(raft_group).expect("a group that is written to is here");
         let this = self.this.upgrade().expect("it is borrowed");
         let number = once.hold(append, true);
-        once.referred.borrow_mut().insert(group);
+        once.referred.borrow_mut().insert(raft_group);
         once.bytes_since_checkpoints.set(once.bytes_since_checkpoints.get() + run.bytes() as u64);
         if once.bytes_since_checkpoints.get() >= self.journal_bytes() / CHECKPOINT_PART {
             self.checkpoint_referred();
@@ -172,7 +178,7 @@ impl<B: IoBackend> ShardLog<B> {
         drop(self.backend.spawn(async move { this.write_run(&log, number, run).await }));
     }
 
-    async fn write_run(&self, log: &GroupLog<B>, number: u64, run: Run<B>) {
+    async fn write_run(&self, log: &RaftGroupLog<B>, number: u64, run: Run<B>) {
         let (segments, once) = (log.segments().expect("only partitions have runs"), &self.once);
         let (spots, bytes) = (run.spots.clone(), run.bytes() as u64);
         let permit = once.device.enter(run.bytes()).await;
@@ -184,7 +190,7 @@ impl<B: IoBackend> ShardLog<B> {
         drop(permit);
         match written {
             Ok(()) => {
-                once.landed(log.group(), number, &spots);
+                once.landed(log.raft_group(), number, &spots);
                 self.bump(|stats| {
                     stats.spread_bytes += bytes;
                     stats.written_once_bytes +=
@@ -192,10 +198,10 @@ impl<B: IoBackend> ShardLog<B> {
                 });
             }
             // The journal has its room for good.
-            Err(error) if error.code == Code::DiskFull => once.landed(log.group(), number, &[]),
+            Err(error) if error.code == Code::DiskFull => once.landed(log.raft_group(), number, &[]),
             Err(error) => return self.journal.fail(error),
         }
-        while let Some(append) = once.release(log.group()) {
+        while let Some(append) = once.release(log.raft_group()) {
             self.queue(append);
             self.journal.hurry();
         }
@@ -223,7 +229,7 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// What the filesystem says.
-    pub async fn trim(&self, log: &Rc<GroupLog<B>>, to: Offset) -> Result<()> {
+    pub async fn trim(&self, log: &Rc<RaftGroupLog<B>>, to: Offset) -> Result<()> {
         let Some(segments) = log.segments() else { return Ok(()) };
         let before = segments.segments();
         segments.trim(&self.backend, to).await?;
@@ -237,13 +243,13 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Has a checkpoint written as soon as an index is applied, and waits until it is durable; false when that will not be.
-    pub async fn checkpointed_up_to(&self, log: &GroupLog<B>, index: u64) -> bool {
+    pub async fn checkpointed_up_to(&self, log: &RaftGroupLog<B>, index: u64) -> bool {
         while log.checkpoint_index() < index {
             if self.closing.get() || log.is_removed() {
                 return false;
             }
             if log.state().start.index.0 >= index {
-                self.checkpoint_soon(log.group());
+                self.checkpoint_soon(log.raft_group());
             }
             self.backend.sleep(LOOK_AGAIN).await;
         }

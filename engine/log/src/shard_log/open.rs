@@ -5,8 +5,8 @@ use super::appends::indexes;
 use super::checkpointer::PART_BYTES_MAX;
 use super::{InFlight, LogEvents, ShardLog};
 use crate::frames;
-use crate::group_log::GroupLog;
 use crate::journal::frame_bytes;
+use crate::raft_group_log::RaftGroupLog;
 use crate::recovery::append_bytes_max;
 use crate::superblock::Feature;
 use flumen_io::IoBackend;
@@ -16,17 +16,21 @@ use std::rc::Rc;
 
 impl<B: IoBackend> ShardLog<B> {
     /// Whether others vote in a group: a sole voter commits all that is durable here.
-    pub(super) fn has_others(log: &GroupLog<B>) -> bool {
+    pub(super) fn has_others(log: &RaftGroupLog<B>) -> bool {
         let state = log.state();
         !state.start.conf.is_sole_voter(state.replica)
     }
 
     /// Writes a group's checkpoint with its open entries, as one append. Nothing happens when some of them commit meanwhile:
     /// then the usual way is open again. Nor when they are more than an append takes.
-    pub(super) async fn checkpoint_open(&self, log: &Rc<GroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
+    pub(super) async fn checkpoint_open(
+        &self,
+        log: &Rc<RaftGroupLog<B>>,
+        events: &dyn LogEvents,
+    ) -> Result<()> {
         self.take_on(Feature::Cluster).await?;
         self.spread(log, events, true).await?;
-        let Some(machine) = events.machine_snapshot(log.group()).filter(|_| !log.is_removed()) else {
+        let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };
         // One instant: applied point, segments and machine belong together.
@@ -36,7 +40,7 @@ impl<B: IoBackend> ShardLog<B> {
             state.segments = segments.state().encode();
             segments.sync(&self.backend).await?;
         }
-        let Some(open) = events.open_entries(log.group()) else { return Ok(()) };
+        let Some(open) = events.open_entries(log.raft_group()) else { return Ok(()) };
         let applied = log.state().start.index;
         if log.is_removed() || log.life() != life || applied != state.start.index {
             return Ok(());
@@ -50,10 +54,10 @@ impl<B: IoBackend> ShardLog<B> {
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: open, ..Write::default() };
         log.next_life();
-        let again = InFlight::Again { group: log.group(), indexes: indexes(&write) };
-        self.append_anew(log.group(), &state, frames::of_write(log.group(), &write), Some(again));
+        let again = InFlight::Again { raft_group: log.raft_group(), indexes: indexes(&write) };
+        self.append_anew(log.raft_group(), &state, frames::of_write(log.raft_group(), &write), Some(again));
         tracing::info!(
-            group = log.group().0,
+            group = log.raft_group().0,
             entries = write.entries.len(),
             "open entries are written again: the group has no quorum"
         );
@@ -61,13 +65,13 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Large appends are taken from the next time on, unless even they are too small.
-    async fn make_place(&self, log: &GroupLog<B>, bytes: usize) -> Result<()> {
+    async fn make_place(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
         if !self.journal.takes_large() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
             self.take_on(Feature::LargeBatches).await?;
             self.journal.take_large();
         } else {
             tracing::warn!(
-                group = log.group().0,
+                group = log.raft_group().0,
                 bytes,
                 "a group without a quorum has more open than one append takes: it holds the journal until it has one"
             );

@@ -4,24 +4,24 @@ use super::ShardLog;
 use crate::frames;
 use crate::segment::{self, Segments};
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, PartitionNumber, Result, TopicId};
+use flumen_model::{PartitionNumber, RaftGroupId, Result, TopicId};
 use std::path::PathBuf;
 
 impl<B: IoBackend> ShardLog<B> {
     /// Forgets a group: its frames need no checkpoint any more. To a cluster's member it may come back as another replica.
     /// Its files go with [`ShardLog::delete_topic`].
-    pub fn remove_group(&self, group: GroupId) {
-        if let Some(log) = self.groups.borrow_mut().remove(&group) {
+    pub fn remove_raft_group(&self, raft_group: RaftGroupId) {
+        if let Some(log) = self.raft_groups.borrow_mut().remove(&raft_group) {
             log.remove();
             // Another replica of the group must not hear that these are durable.
-            self.in_flight.borrow_mut().retain(|(_, what)| what.group() != group);
-            self.once.forget(group);
+            self.in_flight.borrow_mut().retain(|(_, what)| what.raft_group() != raft_group);
+            self.once.forget(raft_group);
             self.room.notify_all();
             let cached = log.segments().map_or(0, Segments::cached_bytes);
-            tracing::debug!(group = group.0, cached, "group forgotten");
+            tracing::debug!(group = raft_group.0, cached, "group forgotten");
             if self.is_member.get() {
                 // Else what is left of it would look like a lost replica when the group comes back.
-                let ticket = self.journal.append_lazy([frames::of_reset(group, self.next_checkpoint())]);
+                let ticket = self.journal.append_lazy([frames::of_reset(raft_group, self.next_checkpoint())]);
                 self.removal.set(Some(ticket));
             }
         }

@@ -4,10 +4,10 @@
 //! where a quota ends before the filesystem does. It never decides what is deleted.
 
 use super::ShardLog;
-use crate::group_log::GroupLog;
+use crate::raft_group_log::RaftGroupLog;
 use crate::segment::write_failed;
 use flumen_io::{Access, File, IoBackend, PathKind};
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +27,7 @@ pub(super) struct Space<B: IoBackend> {
     /// Something other than spreading found no room.
     wanted: Cell<bool>,
     /// Groups whose batches found no room in a segment.
-    starved: RefCell<BTreeMap<GroupId, Rc<GroupLog<B>>>>,
+    starved: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
 }
 
 impl<B: IoBackend> Default for Space<B> {
@@ -49,8 +49,8 @@ impl<B: IoBackend> Space<B> {
     }
 
     /// A group's batches stay in memory and journal for lack of room.
-    pub(super) fn starve(&self, log: &Rc<GroupLog<B>>, error: &Error) {
-        self.starved.borrow_mut().insert(log.group(), log.clone());
+    pub(super) fn starve(&self, log: &Rc<RaftGroupLog<B>>, error: &Error) {
+        self.starved.borrow_mut().insert(log.raft_group(), log.clone());
         self.refuse(&error.message);
     }
 

@@ -3,7 +3,7 @@
 //! a segment.
 
 use super::{LogEvents, ShardLog};
-use crate::group_log::GroupLog;
+use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Result};
 use std::rc::Rc;
@@ -39,7 +39,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     pub(super) async fn spread(
         &self,
-        log: &Rc<GroupLog<B>>,
+        log: &Rc<RaftGroupLog<B>>,
         events: &dyn LogEvents,
         force: bool,
     ) -> Result<()> {
@@ -47,7 +47,7 @@ impl<B: IoBackend> ShardLog<B> {
         if log.is_removed() {
             return Ok(());
         }
-        let roll = events.roll_limits(log.group());
+        let roll = events.roll_limits(log.raft_group());
         match segments.spread(&self.backend, force, roll).await {
             Ok(done) => {
                 self.bump(|stats| {

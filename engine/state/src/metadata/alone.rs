@@ -17,8 +17,8 @@ impl Metadata {
     pub fn alone(&self, directory: Uuid, shards: u16) -> Metadata {
         let mut alone = Metadata {
             applied: self.applied,
-            next_group: self.next_group,
-            next_replica: self.next_group,
+            next_raft_group: self.next_raft_group,
+            next_replica: self.next_raft_group,
             next_producer: self.next_producer.saturating_add(PRODUCERS_LEFT_OUT),
             ..Metadata::default()
         };
@@ -33,15 +33,15 @@ impl Metadata {
             })]),
             ..Tables::default()
         };
-        let place = |&Partition { number, group, leader_epoch_base, .. }: &Partition| {
+        let place = |&Partition { number, raft_group, leader_epoch_base, .. }: &Partition| {
             let replica = Replica {
-                id: ReplicaId(group.0),
+                id: ReplicaId(raft_group.0),
                 node: NodeId::FIRST,
-                shard: ShardId((group.0 % u64::from(shards)) as u16),
+                shard: ShardId((raft_group.0 % u64::from(shards)) as u16),
             };
             Partition {
                 number,
-                group,
+                raft_group,
                 leader_epoch_base,
                 born: FirstReplicas { lowest: replica.id, count: 1 },
                 replicas: [replica].into_iter().collect(),

@@ -12,7 +12,7 @@ use super::topic::{FirstReplicas, Partition, Places, Replica, Replicas, Tombston
 use super::view::Tables;
 use super::{Metadata, Outcome};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, PartitionNumber, ProducerId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, NodeId, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Metadata {
             Command::SetAway { node, away } => self.set_away(*node, *away),
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::Refilled { node, directory } => self.refilled(*node, *directory),
-            Command::RenewReplica { group, replica } => self.renew_replica(*group, *replica),
+            Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
             Command::Reshape(reshape) => self.reshape(reshape),
         }
     }
@@ -118,12 +118,12 @@ impl Metadata {
         }
         let replicas = replication.replicas(self.tables.size());
         let end = |next: u64, more: u64| next.checked_add(more).ok_or_else(ids_used_up);
-        let group_end = end(self.next_group, partitions.into())?;
+        let raft_group_end = end(self.next_raft_group, partitions.into())?;
         let replica_end = end(self.next_replica, u64::from(partitions) * replicas as u64)?;
         let wanted = Wanted {
             partitions,
             replicas,
-            first_group: self.next_group,
+            first_raft_group: self.next_raft_group,
             old,
             per_shard_max,
             minds_racks: self.tables.has_moves(),
@@ -135,7 +135,7 @@ impl Metadata {
             let replicas: Replicas = places.into_iter().zip(&mut ids).map(replica).collect();
             Partition {
                 number: PartitionNumber(first + number),
-                group: GroupId(self.next_group + u64::from(number)),
+                raft_group: RaftGroupId(self.next_raft_group + u64::from(number)),
                 // The second of two is a copy, and comes as any later replica does.
                 born: FirstReplicas {
                     lowest: replicas[0].id,
@@ -154,7 +154,7 @@ impl Metadata {
         };
         let partitions: Vec<_> = places.into_iter().zip(0..).map(partition).collect();
         partitions.iter().for_each(|partition| self.loads.add(partition));
-        (self.next_group, self.next_replica) = (group_end, replica_end);
+        (self.next_raft_group, self.next_replica) = (raft_group_end, replica_end);
         Ok(partitions)
     }
 
@@ -182,7 +182,7 @@ impl Metadata {
         let topic = tables.take(id).expect("it was there a line above");
         let unpurged = topic.partitions.iter().flat_map(|partition| {
             partition.stored().map(|&Replica { node, shard, .. }| Unpurged {
-                group: partition.group,
+                raft_group: partition.raft_group,
                 node,
                 shard,
             })

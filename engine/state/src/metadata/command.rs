@@ -9,7 +9,7 @@ use super::reshape::Reshape;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
-use flumen_model::{Code, Error, GroupId, NodeId, ProducerId, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use uuid::Uuid;
 
@@ -88,7 +88,7 @@ pub enum Command {
     /// A new replica takes the place of one whose log is damaged, on the same shard. Repeating it changes nothing.
     RenewReplica {
         /// Its partition.
-        group: GroupId,
+        raft_group: RaftGroupId,
         /// The damaged one.
         replica: ReplicaId,
     },
@@ -108,7 +108,7 @@ pub struct Init {
     /// When it is proposed.
     pub time: UnixMillis,
     /// The first group to give out; at least [`GroupId::FIRST_DATA`].
-    pub next_group: GroupId,
+    pub next_raft_group: RaftGroupId,
     /// The first producer id to give out.
     pub next_producer: ProducerId,
     /// The first replica id to give out; at least [`FIRST_DATA_REPLICA`].
@@ -191,9 +191,9 @@ impl Init {
     /// The birth of a node that is alone.
     pub fn fresh(cluster: Uuid, directory: Uuid, shards: u16, features: u64, time: UnixMillis) -> Init {
         let member = Member { id: NodeId::FIRST, directory, shards, batch_bytes_max: 0 };
-        let (next_group, next_producer, next_replica) =
-            (GroupId::FIRST_DATA, ProducerId(0), FIRST_DATA_REPLICA);
-        Init { cluster, members: vec![member], features, time, next_group, next_producer, next_replica }
+        let (next_raft_group, next_producer, next_replica) =
+            (RaftGroupId::FIRST_DATA, ProducerId(0), FIRST_DATA_REPLICA);
+        Init { cluster, members: vec![member], features, time, next_raft_group, next_producer, next_replica }
     }
 
     /// The birth of a cluster, whose members are numbered from 1.
@@ -261,8 +261,8 @@ impl Command {
             }
             Command::Reshape(reshape) => reshape.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
-            Command::RenewReplica { group, replica } => {
-                out.put_u64_le(group.0);
+            Command::RenewReplica { raft_group, replica } => {
+                out.put_u64_le(raft_group.0);
                 out.put_u64_le(replica.0);
             }
             Command::Refilled { node, directory } => {
@@ -306,9 +306,10 @@ impl Command {
             (11, 1) => Command::SetAway { node: NodeId(reader.u32()?), away: read_flag(&mut reader)? },
             (12, 1) => Command::ReplaceNode(read_member(&mut reader)?),
             (13, 1) => Command::Refilled { node: NodeId(reader.u32()?), directory: reader.uuid()? },
-            (14, 1) => {
-                Command::RenewReplica { group: GroupId(reader.u64()?), replica: ReplicaId(reader.u64()?) }
-            }
+            (14, 1) => Command::RenewReplica {
+                raft_group: RaftGroupId(reader.u64()?),
+                replica: ReplicaId(reader.u64()?),
+            },
             (_, 1) => Command::Reshape(Reshape::read(&mut reader, kind)?),
             _ => return Err(reader.unsupported(kind, version)),
         };
@@ -359,7 +360,7 @@ fn put_init(out: &mut BytesMut, init: &Init) {
     }
     out.put_u64_le(init.features);
     out.put_i64_le(init.time.0);
-    out.put_u64_le(init.next_group.0);
+    out.put_u64_le(init.next_raft_group.0);
     out.put_i64_le(init.next_producer.0);
     out.put_u64_le(init.next_replica.0);
     if init.alone().is_none() {
@@ -389,7 +390,7 @@ fn read_birth(reader: &mut Reader<'_>, cluster: Uuid) -> Result<Init> {
         members: Vec::new(),
         features: reader.u64()?,
         time: UnixMillis(reader.i64()?),
-        next_group: GroupId(reader.u64()?),
+        next_raft_group: RaftGroupId(reader.u64()?),
         next_producer: ProducerId(reader.i64()?),
         next_replica: ReplicaId(reader.u64()?),
     })

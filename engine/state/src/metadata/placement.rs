@@ -16,7 +16,7 @@ pub(super) struct Wanted<'a> {
     /// Replicas of each; never more than there are nodes.
     pub(super) replicas: usize,
     /// The group of the first one.
-    pub(super) first_group: u64,
+    pub(super) first_raft_group: u64,
     /// The partitions that the topic has already.
     pub(super) old: &'a [Partition],
     /// The most that a shard may hold.
@@ -77,10 +77,10 @@ impl Loads {
             .map(|node| Candidate::new(self, node, wanted.old))
             .collect();
         candidates.sort_by_key(|candidate| !candidate.node.votes);
-        let groups = (wanted.first_group..).take(wanted.partitions as usize);
-        groups
-            .map(|group| {
-                place_one(&mut candidates, group, wanted).ok_or_else(|| self.full(&candidates, wanted))
+        let raft_groups = (wanted.first_raft_group..).take(wanted.partitions as usize);
+        raft_groups
+            .map(|raft_group| {
+                place_one(&mut candidates, raft_group, wanted).ok_or_else(|| self.full(&candidates, wanted))
             })
             .collect()
     }
@@ -113,7 +113,7 @@ fn less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
 }
 
 /// Chooses the nodes of one partition and a shard on each; `None` when too few have room.
-fn place_one(candidates: &mut [Candidate<'_>], group: u64, wanted: &Wanted<'_>) -> Option<Places> {
+fn place_one(candidates: &mut [Candidate<'_>], raft_group: u64, wanted: &Wanted<'_>) -> Option<Places> {
     let (mut places, mut taken) = (Places::new(), Vec::new());
     while places.len() < wanted.replicas {
         let is_first = places.is_empty();
@@ -126,7 +126,11 @@ fn place_one(candidates: &mut [Candidate<'_>], group: u64, wanted: &Wanted<'_>) 
         let best = free.min_by_key(|candidate| {
             let beside =
                 taken.iter().filter(|other: &&&Node| wanted.minds_racks && candidate.node.shares_rack(other));
-            let rank = if is_first { candidate.rank_to_lead(group) } else { candidate.rank_to_follow(group) };
+            let rank = if is_first {
+                candidate.rank_to_lead(raft_group)
+            } else {
+                candidate.rank_to_follow(raft_group)
+            };
             (candidate.unwanted, beside.count(), rank)
         })?;
         taken.push(best.node);
@@ -173,21 +177,21 @@ impl<'a> Candidate<'a> {
     }
 
     /// A topic's load is spread first, then that of all: one busy topic must not meet one node.
-    fn rank_to_lead(&self, group: u64) -> Rank {
+    fn rank_to_lead(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (topic_leads, leads, topic_held, held, self.lot(group))
+        (topic_leads, leads, topic_held, held, self.lot(raft_group))
     }
 
     /// Among equals whoever leads more already: the others keep their room for when it is their turn.
-    fn rank_to_follow(&self, group: u64) -> Rank {
+    fn rank_to_follow(&self, raft_group: u64) -> Rank {
         let Candidate { topic_leads, leads, topic_held, held, .. } = *self;
-        (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.lot(group))
+        (topic_held, held, u32::MAX - topic_leads, u32::MAX - leads, self.lot(raft_group))
     }
 
     /// Decides between equals, another way for each group: by number the same few nodes would always share their
     /// partitions, and the load of a dead one would fall on two others.
-    fn lot(&self, group: u64) -> u64 {
-        let mixed = (group ^ (u64::from(self.node.id.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    fn lot(&self, raft_group: u64) -> u64 {
+        let mixed = (raft_group ^ (u64::from(self.node.id.0) << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
     }
 

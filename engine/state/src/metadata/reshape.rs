@@ -7,7 +7,7 @@ use super::flat::{Reader, put_list};
 use super::node::{Address, Member, Side, put_member, read_flag, read_member};
 use super::topic::{Place, Places};
 use bytes::{BufMut, BytesMut};
-use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 
 /// One of them.
@@ -20,15 +20,15 @@ pub enum Reshape {
     /// These shall vote in the state groups.
     SetVoters(Vec<NodeId>),
     /// Partitions shall lie there.
-    Assign(Vec<(GroupId, Assignment)>),
+    Assign(Vec<(RaftGroupId, Assignment)>),
     /// Partitions have reached the aims of these tickets: their other replicas are retired.
-    FinishMoves(Vec<(GroupId, u64)>),
+    FinishMoves(Vec<(RaftGroupId, u64)>),
     /// The files of retired replicas are gone.
-    Discarded(Vec<(GroupId, ReplicaId)>),
+    Discarded(Vec<(RaftGroupId, ReplicaId)>),
     /// A topic shall have so many replicas.
     SetReplication(TopicId, ReplicationFactor),
     /// Partitions of which nothing is left begin again there, without records.
-    BeginAgain(Vec<(GroupId, Place)>),
+    BeginAgain(Vec<(RaftGroupId, Place)>),
     /// Replicas and leaders shall be spread evenly, once.
     Balance,
     /// The balance of this ticket is done, or given up.
@@ -89,17 +89,17 @@ impl Reshape {
             }
             Reshape::RemoveNode(node) => out.put_u32_le(node.0),
             Reshape::SetVoters(voters) => put_list(out, voters, |out, node| out.put_u32_le(node.0)),
-            Reshape::Assign(assignments) => put_groups(out, assignments, |out, assignment| {
+            Reshape::Assign(assignments) => put_per_partition(out, assignments, |out, assignment| {
                 put_list(out, &assignment.places, put_place);
                 out.put_u8(assignment.is_single.map_or(2, u8::from));
             }),
-            Reshape::FinishMoves(done) => put_groups(out, done, |out, ticket| out.put_u64_le(*ticket)),
-            Reshape::Discarded(replicas) => put_groups(out, replicas, |out, id| out.put_u64_le(id.0)),
+            Reshape::FinishMoves(done) => put_per_partition(out, done, |out, ticket| out.put_u64_le(*ticket)),
+            Reshape::Discarded(replicas) => put_per_partition(out, replicas, |out, id| out.put_u64_le(id.0)),
             Reshape::SetReplication(topic, factor) => {
                 out.put_slice(topic.0.as_bytes());
                 out.put_u16_le(factor.number());
             }
-            Reshape::BeginAgain(places) => put_groups(out, places, put_place),
+            Reshape::BeginAgain(places) => put_per_partition(out, places, put_place),
             Reshape::Balance => {}
             Reshape::EndBalance(ticket) => out.put_u64_le(*ticket),
             Reshape::Throttle(node, side, bytes_per_second) => {
@@ -120,11 +120,11 @@ impl Reshape {
             }),
             16 => Reshape::RemoveNode(NodeId(reader.u32()?)),
             17 => Reshape::SetVoters(reader.list(|reader| reader.u32().map(NodeId))?),
-            18 => Reshape::Assign(read_groups(reader, read_assignment)?),
-            19 => Reshape::FinishMoves(read_groups(reader, |reader| reader.u64())?),
-            20 => Reshape::Discarded(read_groups(reader, |reader| reader.u64().map(ReplicaId))?),
+            18 => Reshape::Assign(read_per_partition(reader, read_assignment)?),
+            19 => Reshape::FinishMoves(read_per_partition(reader, |reader| reader.u64())?),
+            20 => Reshape::Discarded(read_per_partition(reader, |reader| reader.u64().map(ReplicaId))?),
             21 => Reshape::SetReplication(reader.topic_id()?, ReplicationFactor::from_number(reader.u16()?)),
-            22 => Reshape::BeginAgain(read_groups(reader, read_place)?),
+            22 => Reshape::BeginAgain(read_per_partition(reader, read_place)?),
             23 => Reshape::Balance,
             24 => Reshape::EndBalance(reader.u64()?),
             25 => {
@@ -136,18 +136,22 @@ impl Reshape {
     }
 }
 
-fn put_groups<T>(out: &mut BytesMut, groups: &[(GroupId, T)], put: impl Fn(&mut BytesMut, &T)) {
-    put_list(out, groups, |out, (group, item)| {
-        out.put_u64_le(group.0);
+fn put_per_partition<T>(
+    out: &mut BytesMut,
+    raft_groups: &[(RaftGroupId, T)],
+    put: impl Fn(&mut BytesMut, &T),
+) {
+    put_list(out, raft_groups, |out, (raft_group, item)| {
+        out.put_u64_le(raft_group.0);
         put(out, item);
     });
 }
 
-fn read_groups<T>(
+fn read_per_partition<T>(
     reader: &mut Reader<'_>,
     read: impl Fn(&mut Reader<'_>) -> Result<T>,
-) -> Result<Vec<(GroupId, T)>> {
-    reader.list(|reader| Ok((GroupId(reader.u64()?), read(reader)?)))
+) -> Result<Vec<(RaftGroupId, T)>> {
+    reader.list(|reader| Ok((RaftGroupId(reader.u64()?), read(reader)?)))
 }
 
 fn read_assignment(reader: &mut Reader<'_>) -> Result<Assignment> {

@@ -3,7 +3,7 @@
 use super::factor::ReplicationFactor;
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
-use flumen_model::{GroupId, NodeId, PartitionNumber, ShardId, TopicId, UnixMillis};
+use flumen_model::{NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId, UnixMillis};
 use flumen_replication::ReplicaId;
 use smallvec::SmallVec;
 
@@ -94,7 +94,7 @@ pub struct Partition {
     /// Its number within the topic.
     pub number: PartitionNumber,
     /// The group that replicates it.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// Its replicas, at least one; those that are wanted are on different nodes. The first shall lead when nothing speaks against it.
     pub replicas: Replicas,
     /// The replicas that it began with.
@@ -156,7 +156,7 @@ impl Partition {
 
 /// Where a group belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupHome {
+pub struct PartitionRef {
     /// The topic.
     pub topic: TopicId,
     /// The partition's number.
@@ -178,7 +178,7 @@ pub struct Tombstone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unpurged {
     /// Its group.
-    pub group: GroupId,
+    pub raft_group: RaftGroupId,
     /// The node that it is on.
     pub node: NodeId,
     /// The node's shard.

@@ -4,10 +4,10 @@
 use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
-use super::topic::{GroupHome, Partition, Place, Replica, Tombstone, Topic};
+use super::topic::{Partition, PartitionRef, Place, Replica, Tombstone, Topic};
 use super::{FEATURE_CLUSTER, FEATURE_MOVES};
 use flumen_model::node::topic::TopicName;
-use flumen_model::{GroupId, NodeId, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ pub(super) struct Tables {
     pub(super) balance_ticket: u64,
     pub(super) names: Paged<TopicName, TopicId>,
     pub(super) topics: Paged<TopicId, Arc<Topic>>,
-    pub(super) groups: Paged<GroupId, GroupHome>,
+    pub(super) raft_groups: Paged<RaftGroupId, PartitionRef>,
     pub(super) tombstones: Paged<TopicId, Arc<Tombstone>>,
 }
 
@@ -66,8 +66,8 @@ impl Tables {
         if known == 0 {
             self.names.insert(topic.name.clone(), topic.id);
         }
-        for Partition { number, group, .. } in &topic.partitions[known..] {
-            self.groups.insert(*group, GroupHome { topic: topic.id, partition: *number });
+        for Partition { number, raft_group, .. } in &topic.partitions[known..] {
+            self.raft_groups.insert(*raft_group, PartitionRef { topic: topic.id, partition: *number });
         }
     }
 
@@ -76,7 +76,7 @@ impl Tables {
         let topic = self.topics.remove(&id)?;
         self.names.remove(&topic.name);
         for partition in &topic.partitions {
-            self.groups.remove(&partition.group);
+            self.raft_groups.remove(&partition.raft_group);
         }
         Some(topic)
     }
@@ -86,7 +86,7 @@ impl Tables {
 #[derive(Clone, Debug, Default)]
 pub struct MetadataView {
     pub(super) tables: Arc<Tables>,
-    pub(super) next_group: GroupId,
+    pub(super) next_raft_group: RaftGroupId,
 }
 
 impl MetadataView {
@@ -96,13 +96,13 @@ impl MetadataView {
     }
 
     /// No group from here on was ever made, as far as the metadata know.
-    pub fn next_group(&self) -> GroupId {
-        self.next_group
+    pub fn next_raft_group(&self) -> RaftGroupId {
+        self.next_raft_group
     }
 
     /// Whether a group was made and is deleted: none ever leaves a topic that lives.
-    pub fn is_deleted(&self, group: GroupId) -> bool {
-        group < self.next_group && self.home(group).is_none()
+    pub fn is_deleted(&self, raft_group: RaftGroupId) -> bool {
+        raft_group < self.next_raft_group && self.partition_ref(raft_group).is_none()
     }
 
     /// What was fixed at birth; `None` before.
@@ -197,21 +197,21 @@ impl MetadataView {
     }
 
     /// Where a partition's group belongs; `None` for internal groups and deleted topics.
-    pub fn home(&self, group: GroupId) -> Option<GroupHome> {
-        self.tables.groups.get(&group).copied()
+    pub fn partition_ref(&self, raft_group: RaftGroupId) -> Option<PartitionRef> {
+        self.tables.raft_groups.get(&raft_group).copied()
     }
 
     /// The topic and partition of a group.
-    pub fn partition(&self, group: GroupId) -> Option<(&Arc<Topic>, &Partition)> {
-        let home = self.home(group)?;
+    pub fn partition(&self, raft_group: RaftGroupId) -> Option<(&Arc<Topic>, &Partition)> {
+        let home = self.partition_ref(raft_group)?;
         let topic = self.topic_by_id(home.topic)?;
         Some((topic, topic.partition(home.partition)?))
     }
 
     /// Where the first replica of a group is that is there; `None` of no partition.
-    pub fn first_place(&self, group: GroupId) -> Option<Option<(NodeId, ShardId)>> {
+    pub fn first_place(&self, raft_group: RaftGroupId) -> Option<Option<(NodeId, ShardId)>> {
         let is_away = |node| self.node(node).is_some_and(|node| node.away);
-        let (_, partition) = self.partition(group)?;
+        let (_, partition) = self.partition(raft_group)?;
         let there = partition.replicas.iter().filter(|replica| !is_away(replica.node));
         Some(there.min_by_key(|replica| partition.is_newcomer(replica)).map(Replica::place))
     }
@@ -234,7 +234,7 @@ impl MetadataView {
         node: NodeId,
         shard: ShardId,
     ) -> impl Iterator<Item = (&Arc<Topic>, &Partition, &Replica)> {
-        let all = self.tables.groups.iter().filter_map(|(&group, _)| self.partition(group));
+        let all = self.tables.raft_groups.iter().filter_map(|(&raft_group, _)| self.partition(raft_group));
         all.filter_map(move |(topic, partition)| {
             let replica = partition.at((node, shard))?;
             Some((topic, partition, replica))
@@ -252,11 +252,11 @@ impl MetadataView {
     }
 
     /// The groups of deleted topics that a node's shard has not purged yet.
-    pub fn unpurged_of(&self, node: NodeId, shard: ShardId) -> impl Iterator<Item = (TopicId, GroupId)> {
+    pub fn unpurged_of(&self, node: NodeId, shard: ShardId) -> impl Iterator<Item = (TopicId, RaftGroupId)> {
         let all =
             self.tombstones().flat_map(|tomb| tomb.replicas.iter().map(|replica| (tomb.topic, replica)));
         let here = all.filter(move |(_, replica)| (replica.node, replica.shard) == (node, shard));
-        here.map(|(topic, replica)| (topic, replica.group))
+        here.map(|(topic, replica)| (topic, replica.raft_group))
     }
 
     /// How many topics there are.
@@ -266,6 +266,6 @@ impl MetadataView {
 
     /// How many partitions all topics have.
     pub fn partition_count(&self) -> usize {
-        self.tables.groups.len()
+        self.tables.raft_groups.len()
     }
 }

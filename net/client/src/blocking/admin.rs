@@ -61,11 +61,11 @@ impl Admin {
     /// One topic with the state of its partitions.
     pub fn describe_topic(&mut self, name: &str) -> Result<TopicDescription> {
         let topic = self.topic(name)?;
-        let mut groups = Vec::new();
-        for (shard, of_shard) in admin::groups_by_shard(&topic) {
-            groups.extend(self.ask(admin::describe(shard, of_shard))?.groups);
+        let mut raft_groups = Vec::new();
+        for (shard, of_shard) in admin::raft_groups_by_shard(&topic) {
+            raft_groups.extend(self.ask(admin::describe(shard, of_shard))?.groups);
         }
-        admin::described(topic, groups)
+        admin::described(topic, raft_groups)
     }
 
     /// How a queue's partitions stand, by number: how many records wait, are worked on, or are given up.
@@ -76,14 +76,14 @@ impl Admin {
 
     /// Deletes a partition's records below an offset. Returns the first that is left.
     pub fn trim(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
-        let group = admin::group_of(&self.topic(topic)?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::trim(topic, group, before))?.log_start)
+        let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
+        Ok(self.ask(admin::trim(topic, raft_group, before))?.log_start)
     }
 
     /// The offset of a time, or of an end of a partition; none when no record is that late.
     pub fn offset(&mut self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
-        let group = admin::group_of(&self.topic(topic)?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::list_offsets(topic, group, of))?.offset)
+        let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
+        Ok(self.ask(admin::list_offsets(topic, raft_group, of))?.offset)
     }
 
     /// The names of all subscriptions.

@@ -8,7 +8,7 @@ use crate::core::connection::{Connection, Event};
 use crate::servers::Servers;
 use crate::settings::Settings;
 use bytes::{Buf, BytesMut};
-use flumen_model::{Code, Error, GroupId, Result, ShardId};
+use flumen_model::{Code, Error, RaftGroupId, Result, ShardId};
 use flumen_wire::{Acks, HelloReply, Request, decode_reply};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Write};
@@ -149,9 +149,9 @@ impl RawConnection {
 
     /// Sends one batch, header and batch in one write without a copy, and tells its correlation. With [`Acks::None`]
     /// no answer comes.
-    pub fn send_batch(&mut self, group: GroupId, acks: Acks, batch: &[u8]) -> Result<u32> {
+    pub fn send_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: &[u8]) -> Result<u32> {
         self.flush()?;
-        let correlation = self.core.begin_batch(group, acks, batch.len(), &mut self.header);
+        let correlation = self.core.begin_batch(raft_group, acks, batch.len(), &mut self.header);
         let sent = match self.core.outgoing().has_remaining() {
             true => 0,
             false => match self.stream.write_vectored(&[IoSlice::new(&self.header), IoSlice::new(batch)]) {
@@ -174,8 +174,8 @@ impl RawConnection {
     }
 
     /// Queues one batch without a write, so that several leave in one [`RawConnection::flush`].
-    pub fn queue_batch(&mut self, group: GroupId, acks: Acks, batch: bytes::Bytes) -> u32 {
-        self.core.send_batch(group, acks, batch)
+    pub fn queue_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: bytes::Bytes) -> u32 {
+        self.core.send_batch(raft_group, acks, batch)
     }
 
     /// Sends a request and tells its correlation.

@@ -6,7 +6,7 @@ use crate::core::moment::Moment;
 use crate::core::session::{Engine, Notice, Session};
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use flumen_wire::*;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,16 +46,16 @@ pub(crate) fn metadata(topics: &[&str]) -> Ask<MetadataRequest> {
     again(MetadataRequest { topics: topics.iter().map(|name| name.to_string()).collect() }, FIRST)
 }
 
-pub(crate) fn trim(topic: &str, group: GroupId, before_offset: Offset) -> Ask<TrimRequest> {
-    again(TrimRequest { group, before_offset }, owner(topic, group))
+pub(crate) fn trim(topic: &str, raft_group: RaftGroupId, before_offset: Offset) -> Ask<TrimRequest> {
+    again(TrimRequest { group: raft_group, before_offset }, owner(topic, raft_group))
 }
 
-pub(crate) fn list_offsets(topic: &str, group: GroupId, of: OffsetOf) -> Ask<ListOffsetsRequest> {
-    again(ListOffsetsRequest { group, of }, owner(topic, group))
+pub(crate) fn list_offsets(topic: &str, raft_group: RaftGroupId, of: OffsetOf) -> Ask<ListOffsetsRequest> {
+    again(ListOffsetsRequest { group: raft_group, of }, owner(topic, raft_group))
 }
 
-pub(crate) fn describe(shard: ShardId, groups: Vec<GroupId>) -> Ask<DescribeRequest> {
-    again(DescribeRequest { groups }, Route::Shard(shard))
+pub(crate) fn describe(shard: ShardId, raft_groups: Vec<RaftGroupId>) -> Ask<DescribeRequest> {
+    again(DescribeRequest { groups: raft_groups }, Route::Shard(shard))
 }
 
 pub(crate) fn status(shard: ShardId) -> Ask<StatusRequest> {
@@ -84,22 +84,22 @@ pub(crate) fn delete_subscription(name: &str) -> Ask<DeleteSubscriptionRequest> 
 
 /// How partitions of queues stand.
 pub(crate) fn describe_queues(topic: &TopicMetadata) -> Ask<DescribeQueuesRequest> {
-    let groups = topic.partitions.iter().map(|partition| partition.group).collect();
-    again(DescribeQueuesRequest { groups }, FIRST)
+    let raft_groups = topic.partitions.iter().map(|partition| partition.group).collect();
+    again(DescribeQueuesRequest { groups: raft_groups }, FIRST)
 }
 
 /// What a worker says of records that it has: it may be said again.
 pub(crate) fn settle(
     queue: &str,
-    group: GroupId,
+    raft_group: RaftGroupId,
     worker: u64,
     settlements: Vec<Settlement>,
 ) -> Ask<SettleRequest> {
-    again(SettleRequest { group, worker, settlements }, owner(queue, group))
+    again(SettleRequest { group: raft_group, worker, settlements }, owner(queue, raft_group))
 }
 
-fn owner(topic: &str, group: GroupId) -> Route {
-    Route::Owner { topic: topic.to_string(), group }
+fn owner(topic: &str, raft_group: RaftGroupId) -> Route {
+    Route::Owner { topic: topic.to_string(), raft_group }
 }
 
 fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -182,7 +182,7 @@ pub(crate) fn one_topic(name: &str, reply: MetadataReply) -> Result<TopicMetadat
 }
 
 /// The group of a partition.
-pub(crate) fn group_of(topic: &TopicMetadata, number: PartitionNumber) -> Result<GroupId> {
+pub(crate) fn raft_group_of(topic: &TopicMetadata, number: PartitionNumber) -> Result<RaftGroupId> {
     let found = topic.partitions.get(number.0 as usize).map(|partition| partition.group);
     found.ok_or_else(|| {
         let count = topic.partitions.len();
@@ -193,8 +193,8 @@ pub(crate) fn group_of(topic: &TopicMetadata, number: PartitionNumber) -> Result
 }
 
 /// A topic's groups by the shard to ask.
-pub(crate) fn groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, Vec<GroupId>> {
-    let mut by_shard: BTreeMap<ShardId, Vec<GroupId>> = BTreeMap::new();
+pub(crate) fn raft_groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, Vec<RaftGroupId>> {
+    let mut by_shard: BTreeMap<ShardId, Vec<RaftGroupId>> = BTreeMap::new();
     for partition in &topic.partitions {
         by_shard.entry(partition.shard).or_default().push(partition.group);
     }
@@ -202,11 +202,14 @@ pub(crate) fn groups_by_shard(topic: &TopicMetadata) -> BTreeMap<ShardId, Vec<Gr
 }
 
 /// Puts a topic's description together from what the shards said.
-pub(crate) fn described(topic: TopicMetadata, groups: Vec<GroupDescription>) -> Result<TopicDescription> {
-    let by_group: BTreeMap<GroupId, GroupDescription> =
-        groups.into_iter().map(|description| (description.group, description)).collect();
+pub(crate) fn described(
+    topic: TopicMetadata,
+    raft_groups: Vec<GroupDescription>,
+) -> Result<TopicDescription> {
+    let by_raft_group: BTreeMap<RaftGroupId, GroupDescription> =
+        raft_groups.into_iter().map(|description| (description.group, description)).collect();
     let one = |partition: &PartitionMetadata| {
-        let description = by_group.get(&partition.group).cloned();
+        let description = by_raft_group.get(&partition.group).cloned();
         description.map(|description| (partition.shard, description)).ok_or_else(|| {
             Error::new(Code::InvalidRequest, format!("the node did not describe group {}", partition.group))
         })
@@ -226,7 +229,7 @@ pub(crate) fn named_positions(
     topics: &MetadataReply,
     positions: Vec<CommittedPosition>,
 ) -> Subscription {
-    let places: BTreeMap<GroupId, (&str, usize)> = topics
+    let places: BTreeMap<RaftGroupId, (&str, usize)> = topics
         .topics
         .iter()
         .flat_map(|topic| {

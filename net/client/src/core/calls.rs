@@ -7,7 +7,7 @@ use crate::core::link::Place;
 use crate::core::moment::{Moment, earlier};
 use crate::settings::Settings;
 use bytes::Bytes;
-use flumen_model::{Code, Error, GroupId, Kind, Result, ShardId};
+use flumen_model::{Code, Error, Kind, RaftGroupId, Result, ShardId};
 use flumen_wire::{PingRequest, decode_reply};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ pub(crate) enum Route {
         /// The topic.
         topic: String,
         /// The group.
-        group: GroupId,
+        raft_group: RaftGroupId,
     },
 }
 
@@ -229,8 +229,9 @@ impl Calls {
     }
 
     /// Ends the calls to groups that fresh routes do not have.
-    pub(crate) fn without_owner(&mut self, is_gone: impl Fn(GroupId) -> bool) -> Vec<(CallId, Error)> {
-        let is_gone = |call: &Call| matches!(call.route, Route::Owner { group, .. } if is_gone(group));
+    pub(crate) fn without_owner(&mut self, is_gone: impl Fn(RaftGroupId) -> bool) -> Vec<(CallId, Error)> {
+        let is_gone =
+            |call: &Call| matches!(call.route, Route::Owner { raft_group, .. } if is_gone(raft_group));
         let gone: Vec<CallId> = self
             .calls
             .iter()

@@ -4,7 +4,7 @@
 use crate::core::outgoing::Outgoing;
 use crate::core::receive::Receive;
 use bytes::{Bytes, BytesMut};
-use flumen_model::{Code, Error, GroupId, Offset, Result, ShardId};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_wire::node::{self, FEATURE_SKIP, Skip};
 use flumen_wire::{
     Acks, Body, FrameHeader, FrameKind, HelloReply, HelloRequest, Leader, Led, ProduceReply, ProduceRequest,
@@ -159,9 +159,9 @@ impl Connection {
     }
 
     /// Queues a batch and tells its correlation; with [`Acks::None`] no answer comes.
-    pub fn send_batch(&mut self, group: GroupId, acks: Acks, batch: Bytes) -> u32 {
+    pub fn send_batch(&mut self, raft_group: RaftGroupId, acks: Acks, batch: Bytes) -> u32 {
         let correlation = self.note_batch(acks);
-        encode_produce_header(correlation, group, acks, batch.len(), self.outgoing.pack());
+        encode_produce_header(correlation, raft_group, acks, batch.len(), self.outgoing.pack());
         self.outgoing.push(batch);
         correlation
     }
@@ -170,14 +170,14 @@ impl Connection {
     /// the batch. Everything in [`Connection::outgoing`] must be written before it.
     pub fn begin_batch(
         &mut self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         acks: Acks,
         batch_bytes: usize,
         header: &mut BytesMut,
     ) -> u32 {
         let correlation = self.note_batch(acks);
         header.clear();
-        encode_produce_header(correlation, group, acks, batch_bytes, header);
+        encode_produce_header(correlation, raft_group, acks, batch_bytes, header);
         correlation
     }
 

@@ -3,7 +3,7 @@
 
 use crate::core::link::{ASKED, Place};
 use crate::core::moment::Moment;
-use flumen_model::{Code, Error, GroupId, NodeId, PartitionNumber, ShardId, TopicId};
+use flumen_model::{Code, Error, NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId};
 use flumen_wire::{Leader, MetadataReply, NodeRoute, RoutesReply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ pub(crate) struct Topic {
     /// Its id.
     pub(crate) id: TopicId,
     /// Its partitions' groups, by number.
-    pub(crate) partitions: Vec<GroupId>,
+    pub(crate) partitions: Vec<RaftGroupId>,
 }
 
 impl Topic {
     /// The group of a partition.
-    pub(crate) fn group(&self, number: PartitionNumber) -> Option<GroupId> {
+    pub(crate) fn raft_group(&self, number: PartitionNumber) -> Option<RaftGroupId> {
         self.partitions.get(number.0 as usize).copied()
     }
 }
@@ -113,7 +113,7 @@ pub(crate) struct Routes {
     topics: BTreeMap<Arc<str>, Topic>,
     absent: BTreeSet<Arc<str>>,
     interest: BTreeSet<Arc<str>>,
-    homes: BTreeMap<GroupId, Home>,
+    homes: BTreeMap<RaftGroupId, Home>,
     /// Where nodes listen; nothing of one that is alone.
     nodes: BTreeMap<NodeId, Arc<str>>,
     /// The number of the node that is asked.
@@ -121,7 +121,7 @@ pub(crate) struct Routes {
     /// The leaders of the last answer.
     named: BTreeSet<NodeId>,
     /// The partitions for which the node that is asked has named no leader.
-    leaderless: BTreeSet<GroupId>,
+    leaderless: BTreeSet<RaftGroupId>,
     /// The first of them, as an error.
     missing_leader: Option<Error>,
     /// Something may be wrong.
@@ -154,14 +154,14 @@ impl Routes {
     }
 
     /// Whether a group belongs to a topic that is known.
-    pub(crate) fn has(&self, group: GroupId) -> bool {
-        self.homes.contains_key(&group)
+    pub(crate) fn has(&self, raft_group: RaftGroupId) -> bool {
+        self.homes.contains_key(&raft_group)
     }
 
     /// Where a group is led, as links name it. The node that is asked is reached over the connection on which it was asked, and
     /// so is one that has told nobody where it listens.
-    pub(crate) fn place(&self, group: GroupId) -> Option<Place> {
-        let place = self.homes.get(&group)?.place?;
+    pub(crate) fn place(&self, raft_group: RaftGroupId) -> Option<Place> {
+        let place = self.homes.get(&raft_group)?.place?;
         let is_asked = self.asked == Some(place.node) && place.shard == ShardId(0);
         let is_known = self.nodes.contains_key(&place.node);
         Some(if is_asked || !is_known { Place::asked(place.shard) } else { place })
@@ -188,9 +188,9 @@ impl Routes {
     }
 
     fn describe_missing_leader(&mut self) {
-        self.missing_leader = self.leaderless.first().and_then(|group| {
+        self.missing_leader = self.leaderless.first().and_then(|raft_group| {
             let (name, number) = self.topics.values().find_map(|topic| {
-                Some((&topic.name, topic.partitions.iter().position(|one| one == group)?))
+                Some((&topic.name, topic.partitions.iter().position(|one| one == raft_group)?))
             })?;
             Some(Error::new(Code::NotReady, format!("partition {name}/{number} has no leader")))
         });
@@ -273,14 +273,17 @@ impl Routes {
             }
         }
         self.named = fresh.values().filter_map(|home| Some(home.place?.node)).collect();
-        self.leaderless =
-            fresh.iter().filter(|(_, home)| home.place.is_none()).map(|(group, _)| *group).collect();
+        self.leaderless = fresh
+            .iter()
+            .filter(|(_, home)| home.place.is_none())
+            .map(|(raft_group, _)| *raft_group)
+            .collect();
         self.describe_missing_leader();
         let known = std::mem::take(&mut self.homes);
-        for group in self.topics.values().flat_map(|topic| &topic.partitions) {
-            let before = known.get(group).copied().unwrap_or_default();
-            let home = fresh.get(group).map_or(before, |told| before.or_newer(*told));
-            self.homes.insert(*group, home);
+        for raft_group in self.topics.values().flat_map(|topic| &topic.partitions) {
+            let before = known.get(raft_group).copied().unwrap_or_default();
+            let home = fresh.get(raft_group).map_or(before, |told| before.or_newer(*told));
+            self.homes.insert(*raft_group, home);
         }
         (self.asked, self.nodes) = (told.asked, told.nodes);
     }
@@ -317,16 +320,16 @@ mod tests {
     use super::*;
     use flumen_wire::{PartitionMetadata, TopicMetadata, TopicRoutes};
 
-    const GROUP: GroupId = GroupId(16);
+    const RAFT_GROUP: RaftGroupId = RaftGroupId(16);
 
     fn reply(names: &[(&str, u64, u16)]) -> Told {
-        let topic = |&(name, group, shard): &(&str, u64, u16)| TopicMetadata {
+        let topic = |&(name, raft_group, shard): &(&str, u64, u16)| TopicMetadata {
             name: name.to_string(),
-            id: TopicId::from_random(u128::from(group)),
+            id: TopicId::from_random(u128::from(raft_group)),
             internal: false,
             settings: Vec::new(),
             partitions: vec![PartitionMetadata {
-                group: GroupId(group),
+                group: RaftGroupId(raft_group),
                 shard: ShardId(shard),
                 leader_epoch: 1,
             }],
@@ -335,7 +338,7 @@ mod tests {
     }
 
     fn leader(node: u32, shard: u16, epoch: u32) -> Leader {
-        Leader { group: GROUP, node: (node > 0).then_some(NodeId(node)), shard: ShardId(shard), epoch }
+        Leader { group: RAFT_GROUP, node: (node > 0).then_some(NodeId(node)), shard: ShardId(shard), epoch }
     }
 
     /// What node 1 of three says.
@@ -361,9 +364,9 @@ mod tests {
         assert_eq!((asked.as_slice(), routes.due(Moment::default())), (&["a".to_string()][..], None));
         routes.learn(&asked, reply(&[("a", 16, 1)]));
         assert!(
-            matches!(routes.topic("a"), Lookup::Known(topic) if topic.group(PartitionNumber(0)) == Some(GROUP))
+            matches!(routes.topic("a"), Lookup::Known(topic) if topic.raft_group(PartitionNumber(0)) == Some(RAFT_GROUP))
         );
-        assert_eq!(routes.place(GROUP), Some(Place::asked(ShardId(1))));
+        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(1))));
     }
 
     #[test]
@@ -378,7 +381,7 @@ mod tests {
     fn a_deleted_topic_takes_its_routes_along() {
         let mut routes = asked_for(reply(&[("a", 16, 1)]));
         routes.learn(&["a".to_string()], reply(&[]));
-        assert_eq!((routes.place(GROUP), routes.has(GROUP)), (None, false));
+        assert_eq!((routes.place(RAFT_GROUP), routes.has(RAFT_GROUP)), (None, false));
     }
 
     #[test]
@@ -388,10 +391,10 @@ mod tests {
         for old in [leader(3, 0, 4), leader(0, 0, 9)] {
             assert!(!routes.lead(std::slice::from_ref(&old)));
             routes.learn(&["a".to_string()], told(old));
-            assert_eq!(routes.place(GROUP), second);
+            assert_eq!(routes.place(RAFT_GROUP), second);
         }
         assert!(routes.lead(&[leader(3, 0, 6)]));
-        assert_eq!(routes.place(GROUP), Some(Place { node: NodeId(3), shard: ShardId(0) }));
+        assert_eq!(routes.place(RAFT_GROUP), Some(Place { node: NodeId(3), shard: ShardId(0) }));
         assert_eq!(routes.address(NodeId(3)).as_deref(), Some("[::3]:9644"));
     }
 
@@ -407,10 +410,10 @@ mod tests {
     #[test]
     fn the_node_that_is_asked_needs_no_second_connection() {
         let mut routes = asked_for(told(leader(1, 0, 5)));
-        assert_eq!(routes.place(GROUP), Some(Place::asked(ShardId(0))));
+        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(0))));
         routes.leave();
-        assert_eq!(routes.place(GROUP), Some(Place { node: NodeId(1), shard: ShardId(0) }));
+        assert_eq!(routes.place(RAFT_GROUP), Some(Place { node: NodeId(1), shard: ShardId(0) }));
         routes.stay_with_asked();
-        assert_eq!(routes.place(GROUP), Some(Place::asked(ShardId(0))), "it passes on");
+        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(0))), "it passes on");
     }
 }

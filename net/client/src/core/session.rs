@@ -377,7 +377,7 @@ impl Session {
         for (id, route) in self.calls.due(now) {
             let place = match &route {
                 Route::Shard(shard) => Some(Place::asked(*shard)),
-                Route::Owner { group, .. } => self.routes.place(*group),
+                Route::Owner { raft_group, .. } => self.routes.place(*raft_group),
             };
             let Some(place) = place else {
                 self.routes.distrust();
@@ -405,7 +405,7 @@ impl Session {
                 self.reached.extend(told.by());
                 self.routes.learn(&asked, told);
                 self.look_for_hidden(now);
-                let gone = self.calls.without_owner(|group| !self.routes.has(group));
+                let gone = self.calls.without_owner(|raft_group| !self.routes.has(raft_group));
                 let gone =
                     gone.into_iter().map(|(call, error)| Notice::Answered { call, result: Err(error) });
                 self.notices.extend(gone);

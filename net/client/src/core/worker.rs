@@ -10,7 +10,7 @@ use crate::core::session::{Engine, Notice, Session};
 use crate::core::subscriber::open;
 use crate::record::Record;
 use crate::settings::Settings;
-use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{SettleRequest, Settlement, TakeReply, TakeRequest, Verdict, decode_reply};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Default for WorkerSettings {
 /// A record that a worker has for itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
-    pub(crate) group: GroupId,
+    pub(crate) raft_group: RaftGroupId,
     pub(crate) record: Record,
     pub(crate) deliveries: u8,
 }
@@ -67,7 +67,7 @@ pub struct WorkerEngine {
     /// Requests without an answer, by whom they ask.
     asked: BTreeMap<CallId, Place>,
     /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
-    returning: BTreeMap<CallId, GroupId>,
+    returning: BTreeMap<CallId, RaftGroupId>,
     taken: VecDeque<Result<Taken>>,
     /// When the records in `taken` are returned.
     return_at: Option<Moment>,
@@ -118,13 +118,13 @@ impl WorkerEngine {
     }
 
     /// The records that are here and that nobody has asked for yet.
-    pub(crate) fn waiting(&self) -> Vec<(GroupId, Offset)> {
+    pub(crate) fn waiting(&self) -> Vec<(RaftGroupId, Offset)> {
         let taken = self.taken.iter().flatten();
-        taken.map(|taken| (taken.group, taken.record.offset)).collect()
+        taken.map(|taken| (taken.raft_group, taken.record.offset)).collect()
     }
 
     /// Lets go of them, and asks for no more.
-    pub(crate) fn take_all(&mut self) -> Vec<(GroupId, Offset)> {
+    pub(crate) fn take_all(&mut self) -> Vec<(RaftGroupId, Offset)> {
         let all = self.waiting();
         self.taken.clear();
         self.is_wanted = false;
@@ -137,30 +137,30 @@ impl WorkerEngine {
             self.session.routes().distrust();
         }
         let queue = self.queue.clone();
-        let groups = match self.session.routes().topic(&queue) {
+        let raft_groups = match self.session.routes().topic(&queue) {
             Lookup::Known(topic) => topic.partitions.clone(),
             Lookup::Asked => return,
             Lookup::Absent => return self.note_missing(now),
         };
         self.presence = Presence::Present;
-        self.turn = (self.turn + 1) % groups.len().max(1);
-        let mut by_place: BTreeMap<Place, Vec<GroupId>> = BTreeMap::new();
-        for group in groups[self.turn..].iter().chain(&groups[..self.turn]) {
-            match self.session.routes().place(*group) {
-                Some(place) => by_place.entry(place).or_default().push(*group),
+        self.turn = (self.turn + 1) % raft_groups.len().max(1);
+        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
+        for raft_group in raft_groups[self.turn..].iter().chain(&raft_groups[..self.turn]) {
+            match self.session.routes().place(*raft_group) {
+                Some(place) => by_place.entry(place).or_default().push(*raft_group),
                 None => self.session.routes().distrust(),
             }
         }
         // Less than what a connection without an answer is given.
         let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
-        for (place, groups) in by_place {
-            let is_returning = self.returning.values().any(|group| groups.contains(group));
+        for (place, raft_groups) in by_place {
+            let is_returning = self.returning.values().any(|raft_group| raft_groups.contains(raft_group));
             if is_returning || self.asked.values().any(|asked| *asked == place) {
                 continue;
             }
-            let route = Route::Owner { topic: queue.to_string(), group: groups[0] };
+            let route = Route::Owner { topic: queue.to_string(), raft_group: raft_groups[0] };
             let request = TakeRequest {
-                groups,
+                groups: raft_groups,
                 worker: self.worker,
                 records_max: self.settings.records_max,
                 bytes_max: self.settings.bytes_max,
@@ -200,11 +200,11 @@ impl WorkerEngine {
         if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
             return;
         }
-        for (group, settlements) in neighbours(self.waiting(), Verdict::Return) {
-            let route = Route::Owner { topic: self.queue.to_string(), group };
-            let request = SettleRequest { group, worker: self.worker, settlements };
+        for (raft_group, settlements) in neighbours(self.waiting(), Verdict::Return) {
+            let route = Route::Owner { topic: self.queue.to_string(), raft_group };
+            let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
             // The leader releases the records of a lost connection by itself.
-            self.returning.insert(self.session.call(request, route, OnLoss::Tell, now), group);
+            self.returning.insert(self.session.call(request, route, OnLoss::Tell, now), raft_group);
         }
         self.taken.retain(Result::is_err);
         (self.return_at, self.is_wanted) = (None, false);
@@ -225,7 +225,8 @@ impl WorkerEngine {
     /// Opens what came: of its batches those records that are the worker's.
     fn unpack(&mut self, reply: TakeReply) -> Result<()> {
         let topic = self.session.routes().known(&self.queue);
-        let number = topic.and_then(|topic| topic.partitions.iter().position(|group| *group == reply.group));
+        let number =
+            topic.and_then(|topic| topic.partitions.iter().position(|raft_group| *raft_group == reply.group));
         let number = PartitionNumber(number.unwrap_or(0) as u32);
         let (Some(first), mut run) = (reply.lent.first().map(|lent| lent.first), reply.batches) else {
             return Ok(());
@@ -243,7 +244,7 @@ impl WorkerEngine {
             while lent.next_if(|lent| lent.end <= record.offset).is_some() {}
             if let Some(own) = lent.peek().filter(|lent| lent.first <= record.offset) {
                 let deliveries = own.deliveries;
-                self.taken.push_back(Ok(Taken { group: reply.group, record, deliveries }));
+                self.taken.push_back(Ok(Taken { raft_group: reply.group, record, deliveries }));
             }
         }
         Ok(())
@@ -281,18 +282,18 @@ impl Engine for WorkerEngine {
 
 /// The same said of records, in as few words as it takes.
 pub(crate) fn neighbours(
-    mut records: Vec<(GroupId, Offset)>,
+    mut records: Vec<(RaftGroupId, Offset)>,
     verdict: Verdict,
-) -> BTreeMap<GroupId, Vec<Settlement>> {
+) -> BTreeMap<RaftGroupId, Vec<Settlement>> {
     records.sort_unstable();
     records.dedup();
-    let mut by_group: BTreeMap<GroupId, Vec<Settlement>> = BTreeMap::new();
-    for (group, first) in records {
-        let said = by_group.entry(group).or_default();
+    let mut by_raft_group: BTreeMap<RaftGroupId, Vec<Settlement>> = BTreeMap::new();
+    for (raft_group, first) in records {
+        let said = by_raft_group.entry(raft_group).or_default();
         match said.last_mut().filter(|last| last.end == first) {
             Some(last) => last.end = first.plus(1),
             None => said.push(Settlement { first, end: first.plus(1), verdict }),
         }
     }
-    by_group
+    by_raft_group
 }

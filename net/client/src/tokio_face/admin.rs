@@ -88,11 +88,11 @@ impl Admin {
     /// One topic with the state of its partitions.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription> {
         let topic = self.topic(name).await?;
-        let mut groups = Vec::new();
-        for (shard, of_shard) in admin::groups_by_shard(&topic) {
-            groups.extend(self.ask(admin::describe(shard, of_shard)).await?.groups);
+        let mut raft_groups = Vec::new();
+        for (shard, of_shard) in admin::raft_groups_by_shard(&topic) {
+            raft_groups.extend(self.ask(admin::describe(shard, of_shard)).await?.groups);
         }
-        admin::described(topic, groups)
+        admin::described(topic, raft_groups)
     }
 
     /// How a queue's partitions stand, by number: how many records wait, are worked on, or are given up.
@@ -102,14 +102,14 @@ impl Admin {
 
     /// Deletes a partition's records below an offset. Returns the first that is left.
     pub async fn trim(&self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
-        let group = admin::group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::trim(topic, group, before)).await?.log_start)
+        let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
+        Ok(self.ask(admin::trim(topic, raft_group, before)).await?.log_start)
     }
 
     /// The offset of a time, or of an end of a partition; none when no record is that late.
     pub async fn offset(&self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
-        let group = admin::group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::list_offsets(topic, group, of)).await?.offset)
+        let raft_group = admin::raft_group_of(&self.topic(topic).await?, PartitionNumber(partition))?;
+        Ok(self.ask(admin::list_offsets(topic, raft_group, of)).await?.offset)
     }
 
     /// The names of all subscriptions.

@@ -8,7 +8,7 @@ use crate::servers::Servers;
 use crate::settings::Settings;
 use crate::tokio_face::Admin;
 use crate::tokio_face::shared::{Face, Owner, Shared, closed};
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_wire::{Settlement, Verdict};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -57,7 +57,7 @@ impl Face for WorkerEngine {
 pub struct Job {
     record: Record,
     deliveries: u8,
-    group: GroupId,
+    raft_group: RaftGroupId,
     /// It is renewed while this is there.
     _held: Arc<()>,
 }
@@ -78,7 +78,7 @@ impl Deref for Job {
 }
 
 /// Records that are worked on.
-type Held = Mutex<BTreeMap<(GroupId, Offset), Weak<()>>>;
+type Held = Mutex<BTreeMap<(RaftGroupId, Offset), Weak<()>>>;
 
 /// Takes single records of a queue and says what has become of them. Get one from [`Client::worker`](crate::Client::worker).
 pub struct Worker {
@@ -121,13 +121,13 @@ impl Worker {
         Ok([first].into_iter().chain(others.into_iter().map(|taken| self.hold(taken))).collect())
     }
 
-    fn hold(&self, Taken { group, record, deliveries }: Taken) -> Job {
+    fn hold(&self, Taken { raft_group, record, deliveries }: Taken) -> Job {
         let held = Arc::new(());
-        self.lock().insert((group, record.offset), Arc::downgrade(&held));
-        Job { record, deliveries, group, _held: held }
+        self.lock().insert((raft_group, record.offset), Arc::downgrade(&held));
+        Job { record, deliveries, raft_group, _held: held }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<(GroupId, Offset), Weak<()>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<(RaftGroupId, Offset), Weak<()>>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,20 +189,20 @@ impl Worker {
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
     pub async fn close(self) {
         let unseen = self.owner.0.act(|engine, _, _| engine.take_all());
-        for (group, said) in neighbours(unseen, Verdict::Return) {
+        for (raft_group, said) in neighbours(unseen, Verdict::Return) {
             // If it does not get through, the end of the connection says about the same.
-            let _ = self.settles.ask(admin::settle(&self.queue, group, self.number, said)).await;
+            let _ = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
         }
     }
 
     async fn settle(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
-        let (places, mut settled) = (jobs.iter().map(|job| (job.group, job.record.offset)), Ok(()));
-        for (group, said) in neighbours(places.collect(), verdict) {
-            let answer = self.settles.ask(admin::settle(&self.queue, group, self.number, said)).await;
+        let (places, mut settled) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
+        for (raft_group, said) in neighbours(places.collect(), verdict) {
+            let answer = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
             settled = settled.and(answer.map(drop));
         }
         let mut held = self.lock();
-        jobs.iter().for_each(|job| drop(held.remove(&(job.group, job.record.offset))));
+        jobs.iter().for_each(|job| drop(held.remove(&(job.raft_group, job.record.offset))));
         settled.map_err(|error| match error.code {
             Code::UnknownTopic => Error::new(
                 error.code,
@@ -264,18 +264,18 @@ impl Keeper {
                 held.retain(|_, job| job.strong_count() > 0);
                 all.extend(held.keys().copied());
             }
-            for (group, said) in neighbours(all, Verdict::Renew) {
-                if self.say(group, said.clone()).await.is_err() {
+            for (raft_group, said) in neighbours(all, Verdict::Renew) {
+                if self.say(raft_group, said.clone()).await.is_err() {
                     // One that is not the worker's any more must not take the others along.
                     for one in said {
-                        let _ = self.say(group, vec![one]).await;
+                        let _ = self.say(raft_group, vec![one]).await;
                     }
                 }
             }
         }
     }
 
-    async fn say(&self, group: GroupId, said: Vec<Settlement>) -> Result<()> {
-        self.settles.ask(admin::settle(&self.queue, group, self.number, said)).await.map(drop)
+    async fn say(&self, raft_group: RaftGroupId, said: Vec<Settlement>) -> Result<()> {
+        self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await.map(drop)
     }
 }

@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 use flumen_client::core::connection::{Connection, Event};
 use flumen_client::core::outgoing::Outgoing;
-use flumen_client::model::{Code, Error, GroupId, Offset, ShardId};
+use flumen_client::model::{Code, Error, Offset, RaftGroupId, ShardId};
 use flumen_client::wire::*;
 
 fn drain(out: &mut Outgoing) -> Vec<u8> {
@@ -74,8 +74,8 @@ fn who_follows_leaders_says_so_in_the_hello() {
 fn requests_and_batches_carry_rising_correlations() {
     let mut connection = open();
     connection.send(&PingRequest {}).unwrap();
-    connection.send_batch(GroupId(0x11), Acks::Leader, Bytes::from_static(b"abc"));
-    connection.send_batch(GroupId(0x12), Acks::None, Bytes::from_static(b"d"));
+    connection.send_batch(RaftGroupId(0x11), Acks::Leader, Bytes::from_static(b"abc"));
+    connection.send_batch(RaftGroupId(0x12), Acks::None, Bytes::from_static(b"d"));
     connection.send(&CreditRequest { handle: 7, credit_bytes: 256 }).unwrap();
     let expected = concat!(
         "00000000130001000100000000000000", // Ping, correlation 1
@@ -95,10 +95,10 @@ fn requests_and_batches_carry_rising_correlations() {
 #[test]
 fn answers_and_pushes_are_told_apart() {
     let mut connection = open();
-    let batch = connection.send_batch(GroupId(16), Acks::Quorum, Bytes::from_static(b"x"));
+    let batch = connection.send_batch(RaftGroupId(16), Acks::Quorum, Bytes::from_static(b"x"));
     let ping = connection.send(&PingRequest {}).unwrap();
     let mut out = bytes::BytesMut::new();
-    encode_push_header(5, PushHead::new(GroupId(16), Offset(2), Offset(0)), 3, &mut out);
+    encode_push_header(5, PushHead::new(RaftGroupId(16), Offset(2), Offset(0)), 3, &mut out);
     out.extend_from_slice(b"run");
     let reply = ProduceReply { base_offset: Offset(4), append_time: None, log_start: Offset(0) };
     encode_reply::<ProduceRequest>(batch, &reply, &mut out);
@@ -106,7 +106,7 @@ fn answers_and_pushes_are_told_apart() {
     out.extend_from_slice(&error(FrameKind::Ping, ping, Code::Busy));
     give(&mut connection, &out);
     let push = Push {
-        group: GroupId(16),
+        group: RaftGroupId(16),
         high_watermark: Offset(2),
         log_start: Offset(0),
         batches: Bytes::from_static(b"run"),

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_client::model::batch::{self, BatchView, validate_produced};
 use flumen_client::model::limits::{BATCH_BYTES_HARD_MAX, FRAME_BYTES_MAX, PRODUCER_BATCHES_KEPT};
 use flumen_client::model::{
-    Code, Error, GroupId, NodeId, Offset, ProducerId, Result, ShardId, TopicId, UnixMillis,
+    Code, Error, NodeId, Offset, ProducerId, RaftGroupId, Result, ShardId, TopicId, UnixMillis,
 };
 use flumen_client::wire::*;
 use flumen_wire::node::{FEATURE_SKIP, encode_skip};
@@ -32,7 +32,7 @@ pub(crate) struct Group {
 }
 
 /// What goes wrong with batches: asked for each before anything else.
-pub(crate) type Fault = Box<dyn FnMut(GroupId) -> Option<Code> + Send>;
+pub(crate) type Fault = Box<dyn FnMut(RaftGroupId) -> Option<Code> + Send>;
 
 /// The node.
 pub(crate) struct Node {
@@ -41,9 +41,9 @@ pub(crate) struct Node {
     /// The newest version that it speaks.
     pub(crate) version_max: u16,
     pub(crate) features: u64,
-    pub(crate) topics: BTreeMap<String, (TopicId, Vec<GroupId>)>,
-    pub(crate) groups: BTreeMap<GroupId, Group>,
-    pub(crate) positions: BTreeMap<String, BTreeMap<GroupId, Position>>,
+    pub(crate) topics: BTreeMap<String, (TopicId, Vec<RaftGroupId>)>,
+    pub(crate) groups: BTreeMap<RaftGroupId, Group>,
+    pub(crate) positions: BTreeMap<String, BTreeMap<RaftGroupId, Position>>,
     pub(crate) fault: Fault,
     pub(crate) metadata_requests: usize,
     last_producer: i64,
@@ -57,7 +57,7 @@ pub(crate) struct Peer {
     received: BytesMut,
     pub(crate) out: BytesMut,
     /// Group, next offset and credit by handle.
-    subscriptions: BTreeMap<u32, (GroupId, Offset, i64)>,
+    subscriptions: BTreeMap<u32, (RaftGroupId, Offset, i64)>,
 }
 
 impl Node {
@@ -86,7 +86,7 @@ impl Node {
         if self.topics.contains_key(name) {
             return Err(Error::new(Code::TopicExists, "it is there"));
         }
-        let groups: Vec<GroupId> = (0..partitions).map(|_| self.new_group()).collect();
+        let groups: Vec<RaftGroupId> = (0..partitions).map(|_| self.new_group()).collect();
         let id = TopicId::from_random(u128::from(self.last_group));
         self.topics.insert(name.to_string(), (id, groups));
         Ok(id)
@@ -97,11 +97,11 @@ impl Node {
         self.topics.get_mut(topic).unwrap().1.push(group);
     }
 
-    fn new_group(&mut self) -> GroupId {
+    fn new_group(&mut self) -> RaftGroupId {
         self.last_group += 1;
         let shard = (self.last_group % u64::from(self.shards)) as u16;
-        self.groups.insert(GroupId(self.last_group), Group { shard, ..Group::default() });
-        GroupId(self.last_group)
+        self.groups.insert(RaftGroupId(self.last_group), Group { shard, ..Group::default() });
+        RaftGroupId(self.last_group)
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Result<()> {
@@ -316,7 +316,7 @@ impl Node {
         Ok(())
     }
 
-    fn owned(&self, group: GroupId, peer: &Peer) -> Result<&Group> {
+    fn owned(&self, group: RaftGroupId, peer: &Peer) -> Result<&Group> {
         let found = self.groups.get(&group).filter(|group| !group.is_unknown);
         let found = found.ok_or_else(|| Error::new(Code::UnknownTopic, "no such group"))?;
         match Some(found.shard) == peer.shard {
@@ -327,12 +327,12 @@ impl Node {
 
     fn metadata(&self, request: &MetadataRequest) -> MetadataReply {
         let wanted = |name: &String| request.topics.is_empty() || request.topics.contains(name);
-        let partition = |group: &GroupId| PartitionMetadata {
+        let partition = |group: &RaftGroupId| PartitionMetadata {
             group: *group,
             shard: ShardId(self.groups[group].shard),
             leader_epoch: 3,
         };
-        let topic = |(name, (id, groups)): (&String, &(TopicId, Vec<GroupId>))| TopicMetadata {
+        let topic = |(name, (id, groups)): (&String, &(TopicId, Vec<RaftGroupId>))| TopicMetadata {
             name: name.clone(),
             id: *id,
             internal: false,
@@ -343,7 +343,7 @@ impl Node {
         MetadataReply { metadata_version: 1, topics }
     }
 
-    fn describe(&self, id: GroupId) -> GroupDescription {
+    fn describe(&self, id: RaftGroupId) -> GroupDescription {
         let group = &self.groups[&id];
         GroupDescription {
             group: id,
@@ -374,7 +374,7 @@ impl Node {
     }
 
     /// Judges a batch as a real node does, and appends it.
-    fn take_batch(&mut self, id: GroupId, bytes: &[u8]) -> Result<Offset> {
+    fn take_batch(&mut self, id: RaftGroupId, bytes: &[u8]) -> Result<Offset> {
         let view = validate_produced(bytes, BATCH_BYTES_HARD_MAX)?;
         let group = self.groups.get_mut(&id).expect("the owner was checked");
         if let Some(producer) = view.producer_id() {

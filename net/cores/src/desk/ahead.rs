@@ -5,7 +5,7 @@ use crate::request::FetchPart;
 use bytes::Bytes;
 use flumen_engine::{Partition, Shard, TailRead};
 use flumen_io::{IoBackend, Mono};
-use flumen_model::{GroupId, Offset, Result};
+use flumen_model::{Offset, RaftGroupId, Result};
 use std::cell::RefCell;
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -19,7 +19,7 @@ const KEPT: Duration = Duration::from_secs(1);
 pub(super) type Reading = Pin<Box<dyn Future<Output = Result<Vec<Bytes>>>>>;
 
 struct Piece {
-    group: GroupId,
+    raft_group: RaftGroupId,
     from: Offset,
     /// What was asked for, and the memory that it takes.
     bytes_max: usize,
@@ -61,7 +61,10 @@ impl Ahead {
     }
 
     fn has(&self, part: &FetchPart) -> bool {
-        self.pieces.borrow().iter().any(|piece| (piece.group, piece.from) == (part.group, part.offset))
+        self.pieces
+            .borrow()
+            .iter()
+            .any(|piece| (piece.raft_group, piece.from) == (part.raft_group, part.offset))
     }
 
     fn make_room<B: IoBackend>(&self, shard: &Shard<B>, bytes: usize) -> bool {
@@ -78,15 +81,15 @@ impl Ahead {
     }
 
     fn put<B: IoBackend>(&self, shard: &Shard<B>, part: FetchPart, bytes: usize, reading: Reading) {
-        let FetchPart { group, offset: from, bytes_max, .. } = part;
+        let FetchPart { raft_group, offset: from, bytes_max, .. } = part;
         let since = shard.backend().now();
-        self.pieces.borrow_mut().push(Piece { group, from, bytes_max, bytes, since, reading });
+        self.pieces.borrow_mut().push(Piece { raft_group, from, bytes_max, bytes, since, reading });
     }
 
     /// Takes what was read ahead of a part, if that is no more than the part may have.
     pub(super) fn take(&self, part: &FetchPart) -> Option<Reading> {
         let mut pieces = self.pieces.borrow_mut();
-        let is_wanted = |piece: &Piece| (piece.group, piece.from) == (part.group, part.offset);
+        let is_wanted = |piece: &Piece| (piece.raft_group, piece.from) == (part.raft_group, part.offset);
         let place = pieces.iter().position(is_wanted)?;
         let piece = pieces.swap_remove(place);
         (piece.bytes_max <= part.bytes_max).then_some(piece.reading)

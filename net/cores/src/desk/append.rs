@@ -9,7 +9,7 @@ use flumen_engine::producers::BatchSequence;
 use flumen_engine::{Ack, AckSink, Acks, Appended, Shard};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::BatchView;
-use flumen_model::{Code, Error, GroupId, Offset, Result};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ const PROPOSED: Appended = Appended { base_offset: Offset(0), append_time: None,
 
 /// One batch that waits to be proposed.
 pub(super) struct Proposal {
-    group: GroupId,
+    raft_group: RaftGroupId,
     batch: BytesMut,
     acks: Acks,
     gathered: Rc<Gathered>,
@@ -27,8 +27,8 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    pub(super) fn group(&self) -> GroupId {
-        self.group
+    pub(super) fn raft_group(&self) -> RaftGroupId {
+        self.raft_group
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -38,15 +38,17 @@ impl Proposal {
     pub(super) fn propose<B: IoBackend>(self, shard: &Shard<B>, gaps: &mut Gaps) {
         let sequence = BatchView::parse(&self.batch).ok().and_then(|batch| BatchSequence::of(&batch));
         // One that takes nothing now refuses for that reason.
-        let is_known =
-            |producer| shard.partition(self.group).is_ok_and(|one| !one.is_serving() || one.knows(producer));
-        let in_turn = sequence
-            .map_or(Ok(()), |sequence| gaps.check(self.group, &sequence, || is_known(sequence.producer)));
+        let is_known = |producer| {
+            shard.partition(self.raft_group).is_ok_and(|one| !one.is_serving() || one.knows(producer))
+        };
+        let in_turn = sequence.map_or(Ok(()), |sequence| {
+            gaps.check(self.raft_group, &sequence, || is_known(sequence.producer))
+        });
         let proposed = in_turn.and_then(|()| {
             let ack = Ack { sink: self.gathered.clone(), slot: self.slot };
-            let proposed = shard.produce(self.group, self.batch, self.acks, Some(ack));
+            let proposed = shard.produce(self.raft_group, self.batch, self.acks, Some(ack));
             if let Some(sequence) = sequence {
-                gaps.note(self.group, &sequence, &proposed, shard.limits().producers_per_partition_max);
+                gaps.note(self.raft_group, &sequence, &proposed, shard.limits().producers_per_partition_max);
             }
             proposed
         });
@@ -96,10 +98,10 @@ impl<B: IoBackend> Desk<B> {
             missing: Cell::new(count),
             giver: RefCell::new(Some(giver)),
         });
-        for (slot, (group, batch)) in batches.into_iter().enumerate() {
+        for (slot, (raft_group, batch)) in batches.into_iter().enumerate() {
             let (gathered, slot) = (gathered.clone(), slot as u64);
             // The queue is closed when the node ends, and then nobody is told.
-            drop(self.appends.try_push(Proposal { group, batch, acks, gathered, slot }));
+            drop(self.appends.try_push(Proposal { raft_group, batch, acks, gathered, slot }));
         }
         drop(gathered);
         async move {

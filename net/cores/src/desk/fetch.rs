@@ -137,7 +137,7 @@ impl<B: IoBackend> Desk<B> {
         let watched: Vec<_> = (0..)
             .zip(&found.ask.parts)
             .filter_map(|(key, part)| {
-                let partition = self.partition(part.group, part.leader_epoch).ok()?;
+                let partition = self.partition(part.raft_group, part.leader_epoch).ok()?;
                 let watch = partition.watch(watcher.clone(), key);
                 Some((partition, watch))
             })
@@ -186,7 +186,7 @@ impl<B: IoBackend> Desk<B> {
     /// Reads one partition. Only the first one with records may exceed the limits, so that a fetch always makes
     /// progress (KIP-74).
     async fn read_part(&self, found: &Found, part: FetchPart) -> Result<FetchedPart> {
-        let partition = self.partition(part.group, part.leader_epoch)?;
+        let partition = self.partition(part.raft_group, part.leader_epoch)?;
         let usual = part.bytes_max.min(found.ask.bytes_max);
         let bytes_max = usual.min(found.ask.bytes_max.saturating_sub(found.bytes));
         let is_first = found.bytes == 0;

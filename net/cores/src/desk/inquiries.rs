@@ -38,8 +38,8 @@ impl<B: IoBackend> Desk<B> {
         self: Rc<Self>,
         ask: OffsetsByTime,
     ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
-        self.each(ask.0, async |(group, leader_epoch, time)| {
-            let partition = self.partition(group, leader_epoch)?;
+        self.each(ask.0, async |(raft_group, leader_epoch, time)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
             let found = self.shard.offset_for_time(&partition, time).await?;
             Ok((found.offset, found.timestamp))
         })
@@ -47,8 +47,8 @@ impl<B: IoBackend> Desk<B> {
     }
 
     pub(crate) async fn epochs_at(self: Rc<Self>, ask: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
-        self.each(ask.0, async |(group, offset)| {
-            self.shard.epoch_at(&self.partition(group, None)?, offset).await
+        self.each(ask.0, async |(raft_group, offset)| {
+            self.shard.epoch_at(&self.partition(raft_group, None)?, offset).await
         })
         .await
     }
@@ -57,33 +57,33 @@ impl<B: IoBackend> Desk<B> {
         self: Rc<Self>,
         ask: EpochEnds,
     ) -> Result<Vec<Result<Option<(u32, Offset)>>>> {
-        self.each(ask.0, async |(group, leader_epoch, epoch)| {
-            let partition = self.partition(group, leader_epoch)?;
+        self.each(ask.0, async |(raft_group, leader_epoch, epoch)| {
+            let partition = self.partition(raft_group, leader_epoch)?;
             self.shard.epoch_end(&partition, epoch).await
         })
         .await
     }
 
     pub(crate) async fn delete_records(self: Rc<Self>, ask: DeleteRecords) -> Result<Vec<Result<Offset>>> {
-        self.each(ask.0, async |(group, before)| {
-            let readable = self.shard.partition(group)?.high_watermark();
-            self.shard.trim(group, before.unwrap_or(readable)).await
+        self.each(ask.0, async |(raft_group, before)| {
+            let readable = self.shard.partition(raft_group)?.high_watermark();
+            self.shard.trim(raft_group, before.unwrap_or(readable)).await
         })
         .await
     }
 
     pub(crate) async fn leader_epochs(self: Rc<Self>, ask: LeaderEpochs) -> Result<Vec<Result<u32>>> {
-        let epoch = |group| Ok(self.shard.partition(group)?.leader_epoch().0);
+        let epoch = |raft_group| Ok(self.shard.partition(raft_group)?.leader_epoch().0);
         Ok(ask.0.into_iter().map(epoch).collect())
     }
 
     pub(crate) async fn disk_bytes(self: Rc<Self>, ask: DiskBytes) -> Result<Vec<Result<u64>>> {
-        Ok(ask.0.into_iter().map(|group| Ok(self.shard.partition(group)?.bytes())).collect())
+        Ok(ask.0.into_iter().map(|raft_group| Ok(self.shard.partition(raft_group)?.bytes())).collect())
     }
 
     pub(crate) async fn producers(self: Rc<Self>, ask: Producers) -> Result<Vec<Result<Vec<ProducerState>>>> {
-        let producers = |group| {
-            let partition = self.shard.partition(group)?;
+        let producers = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
             // A follower's may be older.
             partition.readable_end().map(|_| partition.producers())
         };
@@ -92,8 +92,8 @@ impl<B: IoBackend> Desk<B> {
 
     pub(crate) async fn describe(self: Rc<Self>, ask: Describe) -> Result<Vec<Result<Described>>> {
         let is_full = self.shard.log().is_full();
-        let describe = |group| {
-            let partition = self.shard.partition(group)?;
+        let describe = |raft_group| {
+            let partition = self.shard.partition(raft_group)?;
             Ok(Described {
                 log_start: partition.log_start(),
                 high_watermark: partition.readable_end()?,
@@ -164,8 +164,9 @@ impl<B: IoBackend> Desk<B> {
         self.allow_share_groups(&ask).await?;
         match ask {
             groups::Ask::DeleteGroups(ask) => {
-                let deleted =
-                    self.each(ask.groups, async |group| Box::pin(self.delete_group(group)).await).await;
+                let deleted = self
+                    .each(ask.groups, async |raft_group| Box::pin(self.delete_group(raft_group)).await)
+                    .await;
                 deleted.map(groups::Answer::DeleteGroups)
             }
             ask => self.shard.answer(ask).await,

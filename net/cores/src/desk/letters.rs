@@ -12,7 +12,7 @@ use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::{Change, DEAD_LETTERS_BEFORE, TopicSettings};
 use flumen_model::records::{self, Record};
-use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// The dead-letter topic of a queue.
 struct DeadLetterTopic {
     /// Its first partition.
-    partition: GroupId,
+    partition: RaftGroupId,
     /// Including the node's defaults.
     settings: TopicSettings,
 }
@@ -61,11 +61,11 @@ impl<B: IoBackend> Desk<B> {
     /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
     pub(crate) async fn run_letters(self: Rc<Self>) {
         // For each partition with a failure: records below the offset are skipped until the time.
-        let mut skipped: BTreeMap<GroupId, (Offset, Mono)> = BTreeMap::new();
+        let mut skipped: BTreeMap<RaftGroupId, (Offset, Mono)> = BTreeMap::new();
         let backend = self.shard.backend();
         loop {
-            let current = |group| skipped.get(&group).filter(|(_, until)| *until > backend.now());
-            let from = |group| current(group).map_or(Offset(0), |(from, _)| *from);
+            let current = |raft_group| skipped.get(&raft_group).filter(|(_, until)| *until > backend.now());
+            let from = |raft_group| current(raft_group).map_or(Offset(0), |(from, _)| *from);
             let Some(dead) = self.shard.next_dead(from).await else { return };
             skipped.retain(|_, (_, until)| *until > backend.now());
             if let Err(WriteFailure { error, resume_at }) = self.write_letters(&dead).await {
@@ -75,7 +75,7 @@ impl<B: IoBackend> Desk<B> {
                     Some(offset) => (offset, RETRY_RECORD_AFTER),
                     None => (Offset(u64::MAX), RETRY_PARTITION_AFTER),
                 };
-                skipped.insert(dead.partition.group(), (from, backend.now().plus(wait)));
+                skipped.insert(dead.partition.raft_group(), (from, backend.now().plus(wait)));
             }
             backend.yield_now().await;
         }
@@ -184,7 +184,10 @@ impl<B: IoBackend> Desk<B> {
         }
         let complete = || known().filter(|topic| missing(&topic.settings).is_empty());
         let topic = self.wait_for_metadata(&name, complete).await?;
-        Ok(DeadLetterTopic { partition: topic.partitions[0].group, settings: self.shard.settings_of(&topic) })
+        Ok(DeadLetterTopic {
+            partition: topic.partitions[0].raft_group,
+            settings: self.shard.settings_of(&topic),
+        })
     }
 
     async fn wait_for_metadata<T>(&self, topic: &str, find: impl Fn() -> Option<T>) -> Result<T> {

@@ -10,7 +10,7 @@ use flumen_engine::metadata::{
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Order, Progress, Survey, Target};
 use flumen_model::node::limits::REPLICAS_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,9 +45,9 @@ impl<B: IoBackend> Desk<B> {
         }
         match order {
             Order::Finalize => self.shard.finalize_all().await?,
-            Order::Move(group, to) => self
+            Order::Move(raft_group, to) => self
                 .clone()
-                .reassign(Reassign(vec![(group, to)]))
+                .reassign(Reassign(vec![(raft_group, to)]))
                 .await?
                 .into_iter()
                 .collect::<Result<()>>()?,
@@ -129,7 +129,7 @@ impl<B: IoBackend> Desk<B> {
                 let is_astray = |partition: &&Partition| {
                     let (first, leader) = (
                         partition.replicas[0],
-                        router.leaders().of(partition.group).and_then(|known| known.leader),
+                        router.leaders().of(partition.raft_group).and_then(|known| known.leader),
                     );
                     leader.is_some_and(|leader| leader != first.place())
                         && view_now.node(first.node).is_some_and(|node| !node.away)
@@ -154,9 +154,11 @@ impl<B: IoBackend> Desk<B> {
                     given: BTreeMap::new(),
                     per_shard_max: self.shard.limits().partitions_per_shard_max,
                 };
-                for (group, to) in some {
+                for (raft_group, to) in some {
                     results.push(
-                        placer.assign(*group, to).map(|new| assignments.extend(new.map(|new| (*group, new)))),
+                        placer
+                            .assign(*raft_group, to)
+                            .map(|new| assignments.extend(new.map(|new| (*raft_group, new)))),
                     );
                 }
             })?;
@@ -177,10 +179,11 @@ struct Placer<'a> {
 
 impl Placer<'_> {
     /// None where all is as it is asked for.
-    fn assign(&mut self, group: GroupId, to: &[Target]) -> Result<Option<Assignment>> {
+    fn assign(&mut self, raft_group: RaftGroupId, to: &[Target]) -> Result<Option<Assignment>> {
         let view = self.metadata.view();
-        let (_, partition) =
-            view.partition(group).ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
+        let (_, partition) = view
+            .partition(raft_group)
+            .ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
         let assignment = match (to, &partition.moving) {
             ([], None) => return Ok(None),
             ([], Some(moving)) => {

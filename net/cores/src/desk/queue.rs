@@ -9,7 +9,7 @@ use flumen_engine::{Appetite, Partition, Taken, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
-use flumen_model::{GroupId, Result};
+use flumen_model::{RaftGroupId, Result};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) enum Manner {
 impl<B: IoBackend> Desk<B> {
     /// From this call on it can be hurried.
     pub(crate) fn take(self: Rc<Self>, ask: Take) -> impl Future<Output = Result<TakenRecords>> + 'static {
-        let asked = ask.groups.len();
+        let asked = ask.raft_groups.len();
         let taking = self.take_as(Manner::Native, Take { records_max: ask.records_max.max(1), ..ask });
         async move {
             let SharedRecords { mut taken, refused } = taking.await?;
@@ -49,7 +49,8 @@ impl<B: IoBackend> Desk<B> {
         self.fetches.borrow_mut().insert(ask.ticket, waiting.clone());
         async move {
             let watcher: Rc<dyn Watcher> = waiting.clone();
-            let partitions = ask.groups.iter().filter_map(|group| self.partition(*group, None).ok());
+            let partitions =
+                ask.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());
             let watched: Vec<_> =
                 partitions.map(|partition| (partition.watch(watcher.clone(), 0), partition)).collect();
             if let Manner::Shared { share, .. } = &manner {
@@ -70,13 +71,13 @@ impl<B: IoBackend> Desk<B> {
             let (found, look_again) = self.look(manner, ask).await;
             if waiting.is_hurried() {
                 for taken in found.taken.iter().filter(|taken| !taken.lent.is_empty()) {
-                    self.shard.leave_queue(&self.partition(taken.group, None)?, ask.holder.line).await?;
+                    self.shard.leave_queue(&self.partition(taken.raft_group, None)?, ask.holder.line).await?;
                 }
                 break;
             }
             let is_refused = match manner {
                 // Its answer has no place for one partition that is led elsewhere by now.
-                Manner::Native => found.refused.len() == ask.groups.len(),
+                Manner::Native => found.refused.len() == ask.raft_groups.len(),
                 Manner::Shared { .. } => !found.refused.is_empty(),
             };
             let now = backend.now();
@@ -101,19 +102,19 @@ impl<B: IoBackend> Desk<B> {
             whole_batches,
             has_some: false,
         };
-        for (looked_at, &group) in ask.groups.iter().enumerate() {
+        for (looked_at, &raft_group) in ask.raft_groups.iter().enumerate() {
             if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }
-            match self.take_from(group, manner, ask.holder, appetite).await {
+            match self.take_from(raft_group, manner, ask.holder, appetite).await {
                 Ok(Taken::Nothing(again)) => look_again = [look_again, again].into_iter().flatten().min(),
                 Ok(Taken::Records(lent, records)) => {
                     let left = appetite.after(&lent, &records).filter(|_| !matches!(manner, Manner::Native));
-                    found.taken.push(TakenRecords { group, lent, records });
+                    found.taken.push(TakenRecords { raft_group, lent, records });
                     let Some(left) = left else { break };
                     appetite = left;
                 }
-                Err(error) => found.refused.push((group, error)),
+                Err(error) => found.refused.push((raft_group, error)),
             }
         }
         (found, look_again)
@@ -121,12 +122,12 @@ impl<B: IoBackend> Desk<B> {
 
     async fn take_from(
         &self,
-        group: GroupId,
+        raft_group: RaftGroupId,
         manner: &Manner,
         holder: Holder,
         appetite: Appetite,
     ) -> Result<Taken> {
-        let partition = self.partition(group, None)?;
+        let partition = self.partition(raft_group, None)?;
         let share = match manner {
             Manner::Native => &self.shard.owner_of(&partition)?,
             Manner::Shared { share, .. } => {
@@ -139,20 +140,20 @@ impl<B: IoBackend> Desk<B> {
 
     pub(crate) async fn settle_lent(self: Rc<Self>, ask: SettleLent) -> Result<()> {
         self.shard.wait_to_settle().await;
-        let partition = self.partition(ask.group, None)?;
+        let partition = self.partition(ask.raft_group, None)?;
         let owner = self.shard.owner_of(&partition)?;
         self.shard.settle_lent(&partition, &owner.name, ask.member, &ask.ranges()).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, ask: LeaveQueue) -> Result<()> {
-        let partition = self.partition(ask.group, None)?;
+        let partition = self.partition(ask.raft_group, None)?;
         self.shard.leave_queue(&partition, ask.line).await
     }
 
     pub(crate) async fn count_queues(self: Rc<Self>, ask: CountQueues) -> Result<Vec<Result<QueueStanding>>> {
         let mut standings = Vec::with_capacity(ask.0.len());
-        for group in ask.0 {
-            let standing = match self.partition(group, None) {
+        for raft_group in ask.0 {
+            let standing = match self.partition(raft_group, None) {
                 Ok(partition) => self.count(&partition).await,
                 Err(error) => Err(error),
             };

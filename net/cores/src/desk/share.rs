@@ -59,7 +59,7 @@ impl<B: IoBackend> Desk<B> {
     pub(crate) async fn settle_shared(self: Rc<Self>, ask: SettleShared) -> Result<()> {
         let SettleShared { share, settle } = ask;
         self.shard.wait_to_settle().await;
-        let (partition, spoken) = (self.partition(settle.group, None)?, settle.ranges());
+        let (partition, spoken) = (self.partition(settle.raft_group, None)?, settle.ranges());
         self.shard.check_held(&partition, &share, settle.member, &spoken)?;
         self.shard.settle_lent(&partition, &share, settle.member, &spoken).await
     }
@@ -74,7 +74,7 @@ impl<B: IoBackend> Desk<B> {
                 (self.shard.share_counts(&partition, &ask.share)?, partition.high_watermark());
             Ok(counts.map(|(counts, first)| QueueStanding { counts, first, end, since: None }))
         };
-        Ok(ask.groups.into_iter().map(count).collect())
+        Ok(ask.raft_groups.into_iter().map(count).collect())
     }
 
     pub(crate) async fn reset_shared(self: Rc<Self>, ask: ResetShared) -> Result<Vec<Result<()>>> {

@@ -32,7 +32,8 @@ use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
 use flumen_model::node::topic::Change;
 use flumen_model::{
-    Code, Error, GroupId, NodeId, Offset, PartitionNumber, ProducerId, Result, ShardId, TopicId, UnixMillis,
+    Code, Error, NodeId, Offset, PartitionNumber, ProducerId, RaftGroupId, Result, ShardId, TopicId,
+    UnixMillis,
 };
 use std::time::Duration;
 
@@ -112,7 +113,7 @@ macro_rules! one_of {
 numbers! { u8 u16 u32 u64 i16 i32 i64 }
 tuples! { (A B) (A B C) }
 wrappers! {
-    GroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
+    RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
     EpochsAt Elect Seize Leaderships Reassign ConsumerSettings
 }
@@ -128,10 +129,10 @@ structs! {
     OutOfSyncReport { version replicas }
     Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
     Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
-    Take { ticket groups holder records_max bytes_max wait }
-    TakenRecords { group lent records }
-    SettleLent { group member spoken }
-    LeaveQueue { group line }
+    Take { ticket raft_groups holder records_max bytes_max wait }
+    TakenRecords { raft_group lent records }
+    SettleLent { raft_group member spoken }
+    LeaveQueue { raft_group line }
     Holder { member line }
     QueueStanding { counts first end since }
     Counts { ready lent waiting dead }
@@ -139,7 +140,7 @@ structs! {
     Append { batches acks }
     Appended { base_offset append_time log_start }
     Fetch { ticket parts bytes_max bytes_min is_shared wait was_refused }
-    FetchPart { group leader_epoch offset bytes_max }
+    FetchPart { raft_group leader_epoch offset bytes_max }
     FetchedPart { high_watermark log_start records is_cut }
     KeptBatch { first_sequence last_offset_delta base_offset timestamp }
     ProducerState { producer epoch newest }
@@ -184,7 +185,7 @@ structs! {
     TakeShared { share take whole_batches }
     SharedRecords { taken refused }
     SettleShared { share settle }
-    CountShared { share groups }
+    CountShared { share raft_groups }
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
     DescribeShareGroups { groups }

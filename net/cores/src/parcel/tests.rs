@@ -6,7 +6,7 @@ use crate::request::{Append, LeaderEpochs, NewProducer};
 use bytes::BytesMut;
 use flumen_engine::Acks;
 use flumen_engine::groups::ListGroups;
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 
 const ID: u64 = 0x0102;
 
@@ -32,8 +32,8 @@ fn requests_and_answers_have_their_golden_bytes() {
     assert_eq!(asked(AnyRequest::Groups(Ask::ListGroups(ListGroups)))[..], head(70, 0));
     // The groups, then where they begin, counted back from there, and how many there are.
     let epochs = [&head(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
-    assert_eq!(asked(LeaderEpochs(vec![GroupId(17)]))[..], epochs.concat());
-    let append = Append { batches: vec![(GroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
+    assert_eq!(asked(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());
+    let append = Append { batches: vec![(RaftGroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
     let front = [17, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0xf4, 0xff, 0xff, 0xff, 1, 0, 0, 0, 2];
     assert_eq!(asked(append)[..], [&head(1, 21)[..], &front, b"batch"].concat());
     let refused = AnyAnswer::encode(Err(Error::new(Code::Busy, "later")), ID);
@@ -91,6 +91,6 @@ fn the_answer_of_another_request_is_refused() {
 #[test]
 fn what_is_too_large_for_the_way_is_refused_before_it_leaves() {
     let batch = BytesMut::zeroed(PEER_PARCEL_BYTES_MAX);
-    let append = AnyRequest::from(Append { batches: vec![(GroupId(17), batch)], acks: Acks::Quorum });
+    let append = AnyRequest::from(Append { batches: vec![(RaftGroupId(17), batch)], acks: Acks::Quorum });
     assert_eq!(append.encode(ID).unwrap_err().code, Code::LimitReached);
 }

@@ -28,7 +28,7 @@ use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
 use flumen_model::node::limits::PEER_FETCH_BYTES_MAX;
-use flumen_model::{Error, GroupId, Offset, ProducerId, Result, UnixMillis};
+use flumen_model::{Error, Offset, ProducerId, RaftGroupId, Result, UnixMillis};
 use rkyv::api::high::to_bytes_in;
 use rkyv::from_bytes;
 use rkyv::rancor::Failure;
@@ -98,7 +98,7 @@ fn take(records: &mut Bytes, bytes: u32) -> Result<Bytes> {
 }
 
 /// The partitions with the bytes of their batches, and the acks.
-type AppendFront = (Vec<(GroupId, u32)>, u8);
+type AppendFront = (Vec<(RaftGroupId, u32)>, u8);
 
 impl Travels for Append {
     fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
@@ -107,10 +107,10 @@ impl Travels for Append {
             Acks::Leader => 1,
             Acks::Quorum => 2,
         };
-        let batches = self.batches.into_iter().map(|(group, batch)| {
+        let batches = self.batches.into_iter().map(|(raft_group, batch)| {
             let bytes = batch.len() as u32;
             records.push(batch.freeze());
-            (group, bytes)
+            (raft_group, bytes)
         });
         let described: AppendFront = (batches.collect(), acks);
         archive!(&described, front)
@@ -119,7 +119,7 @@ impl Travels for Append {
     fn unpack(from: &Opened) -> Result<Append> {
         let (batches, acks) = unarchive!(AppendFront, from)?;
         let mut records = from.records.clone();
-        let batch = |(group, bytes)| Ok((group, BytesMut::from(&take(&mut records, bytes)?[..])));
+        let batch = |(raft_group, bytes)| Ok((raft_group, BytesMut::from(&take(&mut records, bytes)?[..])));
         let batches = batches.into_iter().map(batch).collect::<Result<_>>()?;
         let acks = match acks {
             0 => Acks::None,
@@ -233,18 +233,18 @@ impl Travels for Records {
 }
 
 /// The partition, what is lent, and the bytes of the runs.
-type TakenFront = (GroupId, Vec<Lent>, Vec<u32>);
+type TakenFront = (RaftGroupId, Vec<Lent>, Vec<u32>);
 
 impl TakenRecords {
     fn front(self, records: &mut Vec<Bytes>) -> TakenFront {
         let runs = self.records.iter().map(|run| run.len() as u32).collect();
         records.extend(self.records);
-        (self.group, self.lent, runs)
+        (self.raft_group, self.lent, runs)
     }
 
-    fn of((group, lent, runs): TakenFront, records: &mut Bytes) -> Result<TakenRecords> {
+    fn of((raft_group, lent, runs): TakenFront, records: &mut Bytes) -> Result<TakenRecords> {
         let runs = runs.into_iter().map(|bytes| take(records, bytes)).collect::<Result<_>>()?;
-        Ok(TakenRecords { group, lent, records: runs })
+        Ok(TakenRecords { raft_group, lent, records: runs })
     }
 }
 
@@ -266,7 +266,7 @@ impl Travels for SharedRecords {
 
     fn unpack(from: &Opened) -> Result<SharedRecords> {
         let mut records = from.records.clone();
-        let (taken, refused) = unarchive!((Vec<TakenFront>, Vec<(GroupId, Error)>), from)?;
+        let (taken, refused) = unarchive!((Vec<TakenFront>, Vec<(RaftGroupId, Error)>), from)?;
         let taken = taken.into_iter().map(|front| TakenRecords::of(front, &mut records));
         Ok(SharedRecords { taken: taken.collect::<Result<_>>()?, refused })
     }

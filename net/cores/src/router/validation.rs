@@ -10,7 +10,7 @@ use flumen_engine::Shard;
 use flumen_engine::oneshot::{Giver, oneshot};
 use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, CompressedValidator, Compression, check_produced};
-use flumen_model::{Code, Error, GroupId, Result};
+use flumen_model::{Code, Error, RaftGroupId, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -79,7 +79,12 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// [`Code::InvalidBatch`], or the error that the leader would have found first, such as a wrong checksum.
-    pub async fn validate_batch(&self, shard: &Shard<B>, group: GroupId, bytes: &[u8]) -> Result<()> {
+    pub async fn validate_batch(
+        &self,
+        shard: &Shard<B>,
+        raft_group: RaftGroupId,
+        bytes: &[u8],
+    ) -> Result<()> {
         let Ok(batch) = BatchView::parse(bytes) else { return Ok(()) };
         if batch.is_transactional() {
             let message = "transactions are not supported; use a producer without transactional.id";
@@ -88,7 +93,7 @@ impl<B: IoBackend> Router<B> {
         if batch.compression() == Compression::None {
             return Ok(());
         }
-        let settings = shard.view().partition(group).map(|(topic, _)| shard.settings_of(topic));
+        let settings = shard.view().partition(raft_group).map(|(topic, _)| shard.settings_of(topic));
         let bytes_max = match settings {
             Some(settings) if !settings.validates_compression() => return Ok(()),
             Some(settings) => settings.batch_bytes_max(shard.limits()),

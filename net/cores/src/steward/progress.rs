@@ -8,7 +8,7 @@ use flumen_model::cluster::Holding;
 
 fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) -> Option<&'a Holding> {
     found
-        .of(partition.group)
+        .of(partition.raft_group)
         .iter()
         .map(|(_, holding)| holding)
         .find(|holding| holding.replica == replica.id.0)
@@ -18,7 +18,7 @@ fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) ->
 /// Of these only one that was there before may be away, or full.
 pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
     let ticket = partition.moving.as_ref()?.ticket;
-    let fence = found.fence(partition.group, ticket)?;
+    let fence = found.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
         holding(partition, replica, found).is_some_and(|one| one.is_whole && one.applied >= fence)
     };
@@ -34,7 +34,7 @@ pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Su
 
 /// What is still to be copied for a move.
 pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
-    let all = found.of(partition.group).iter().map(|(_, holding)| holding.bytes).max().unwrap_or(0);
+    let all = found.of(partition.raft_group).iter().map(|(_, holding)| holding.bytes).max().unwrap_or(0);
     let newcomers = partition.wanted().iter().filter(|replica| partition.is_newcomer(replica));
     newcomers.map(|replica| all - holding(partition, replica, found).map_or(0, |one| one.bytes)).sum()
 }
@@ -61,7 +61,7 @@ pub(super) fn obstacles(
                 "node {id} has a full disk, and moves wait for it: give it room, or take them back"
             ));
         }
-        let is_stranded = |one: &&Partition| awaits(one) && found.leader(one.group).is_none();
+        let is_stranded = |one: &&Partition| awaits(one) && found.leader(one.raft_group).is_none();
         if moving.iter().any(is_stranded) {
             return Some(format!(
                 "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
@@ -69,7 +69,7 @@ pub(super) fn obstacles(
         }
         let shall_be_empty = node.state != NodeState::Active || situation.dead.contains(&id);
         let (led, unled): (Vec<&Partition>, Vec<_>) =
-            moving.iter().partition(|one| found.leader(one.group).is_some());
+            moving.iter().partition(|one| found.leader(one.raft_group).is_some());
         if !(shall_be_empty && memory.steps.is_empty() && led.is_empty()) {
             return None;
         }

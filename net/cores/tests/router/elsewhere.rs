@@ -8,7 +8,7 @@ use flumen_engine::Leadership;
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::MemWorld;
-use flumen_model::{Code, Error, GroupId, NodeId, ProducerId, Result, ShardId};
+use flumen_model::{Code, Error, NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -48,7 +48,7 @@ fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
         0,
         Message::Led(
             flumen_cores::Witness::Shard(ShardId(0)),
-            vec![Leadership { group: GroupId::METADATA, leader, epoch: 9 }],
+            vec![Leadership { raft_group: RaftGroupId::METADATA, leader, epoch: 9 }],
         ),
     );
 }
@@ -113,7 +113,7 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
 fn only_whoever_was_asked_answers_and_only_what_was_asked() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         let there = Elsewhere::connect(&node);
-        let ask = || node.router.ask_at(THERE.0, THERE.1, LeaderEpochs(vec![GroupId(17)]));
+        let ask = || node.router.ask_at(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
         let asked = ask();
         let epochs = there.answer(AnyAnswer::LeaderEpochs(vec![Ok(3)]));
         let stranger = (NodeId(3), ShardId(0));

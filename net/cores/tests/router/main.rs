@@ -13,7 +13,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::join2;
 use flumen_io::mem::{Chance, CoreFaults, Faults, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
-use flumen_model::{Code, GroupId, Offset, Result, ShardId, UnixMillis};
+use flumen_model::{Code, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use node::{Node, Word, run};
 use std::future::Future;
 use std::time::Duration;
@@ -40,17 +40,17 @@ fn batch() -> BytesMut {
 }
 
 /// Makes a topic with a partition on each core, and says which groups they are.
-async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, GroupId)> {
+async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
     node.lead().await;
     let wanted =
         CreateTopic { name: "t".into(), partitions, replicas: -1, settings: Vec::new(), rehearse: false };
     node.router.ask(CONTROLLER, wanted).await.unwrap();
-    let first = GroupId::FIRST_DATA.0;
+    let first = RaftGroupId::FIRST_DATA.0;
     let mut homes = Vec::new();
-    for group in (first..first + u64::from(partitions)).map(GroupId) {
+    for raft_group in (first..first + u64::from(partitions)).map(RaftGroupId) {
         for shard in (0..partitions as u16).map(ShardId) {
-            if epoch(node, shard, group).await.is_ok() {
-                homes.push((shard, group));
+            if epoch(node, shard, raft_group).await.is_ok() {
+                homes.push((shard, raft_group));
             }
         }
     }
@@ -60,13 +60,16 @@ async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, GroupId)> {
 }
 
 /// Asks for the epoch of one partition; of one that is not there the refusal names it.
-fn epoch(node: &Node, shard: ShardId, group: GroupId) -> impl Future<Output = Result<u32>> + use<> {
-    let asked = node.router.ask(shard, LeaderEpochs(vec![group]));
+fn epoch(node: &Node, shard: ShardId, raft_group: RaftGroupId) -> impl Future<Output = Result<u32>> + use<> {
+    let asked = node.router.ask(shard, LeaderEpochs(vec![raft_group]));
     async move { asked.await?.remove(0) }
 }
 
-fn append(node: &Node, (shard, group): (ShardId, GroupId)) -> impl Future<Output = Result<Offset>> + use<> {
-    let asked = node.router.ask(shard, Append { batches: vec![(group, batch())], acks: Acks::Quorum });
+fn append(
+    node: &Node,
+    (shard, raft_group): (ShardId, RaftGroupId),
+) -> impl Future<Output = Result<Offset>> + use<> {
+    let asked = node.router.ask(shard, Append { batches: vec![(raft_group, batch())], acks: Acks::Quorum });
     async move { asked.await?.results.remove(0).map(|appended| appended.base_offset) }
 }
 
@@ -75,11 +78,12 @@ async fn fetch(
     node: &Node,
     bytes_min: usize,
     wait: Duration,
-    homes: &[(ShardId, GroupId)],
+    homes: &[(ShardId, RaftGroupId)],
 ) -> Vec<Result<FetchedPart>> {
-    let part = |group| FetchPart { group, leader_epoch: None, offset: Offset(0), bytes_max: 1 << 20 };
+    let part =
+        |raft_group| FetchPart { raft_group, leader_epoch: None, offset: Offset(0), bytes_max: 1 << 20 };
     let bounds = FetchBounds { bytes_max: 1 << 20, bytes_min, wait, was_refused: false };
-    let wanted = homes.iter().map(|(shard, group)| (*shard, vec![part(*group)]));
+    let wanted = homes.iter().map(|(shard, raft_group)| (*shard, vec![part(*raft_group)]));
     node.router.fetch(bounds, wanted.collect()).await.into_iter().flatten().collect()
 }
 
@@ -102,7 +106,7 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
         let homes = create(&node, 2).await;
         for round in 0..100 {
             drop(append(&node, homes[1]));
-            let stranger = GroupId(1_000 + round);
+            let stranger = RaftGroupId(1_000 + round);
             let refused = epoch(&node, homes[1].0, stranger).await.unwrap_err();
             assert!(refused.message.contains(&stranger.to_string()), "{refused}");
         }
@@ -114,12 +118,15 @@ fn an_answer_that_nobody_waits_for_any_more_goes_to_nobody_else() {
 fn a_core_that_stands_still_holds_up_nobody_else() {
     run((1, 3, 10 * SECOND), &MemWorld::new(), |node| async move {
         let began = node.backend.now();
-        let late: Vec<_> = (0..ASKED).map(|n| epoch(&node, ShardId(2), GroupId(1_000 + n))).collect();
-        while epoch(&node, ShardId(1), GroupId(1)).await.unwrap_err().code == Code::NotReady {
+        let late: Vec<_> = (0..ASKED).map(|n| epoch(&node, ShardId(2), RaftGroupId(1_000 + n))).collect();
+        while epoch(&node, ShardId(1), RaftGroupId(1)).await.unwrap_err().code == Code::NotReady {
             node.backend.sleep(SECOND / 10).await;
         }
         for shard in [0, 1] {
-            assert_eq!(epoch(&node, ShardId(shard), GroupId(1)).await.unwrap_err().code, Code::UnknownTopic);
+            assert_eq!(
+                epoch(&node, ShardId(shard), RaftGroupId(1)).await.unwrap_err().code,
+                Code::UnknownTopic
+            );
         }
         assert!(node.backend.now().since(began) < 5 * SECOND);
         for late in late {
@@ -206,10 +213,10 @@ fn shards_that_have_enough_together_wait_no_longer() {
 #[test]
 fn whoever_knows_another_leader_is_told_whether_it_is_an_older_or_a_newer_one() {
     run((1, 2, PROMPT), &MemWorld::new(), |node| async move {
-        for (shard, group) in create(&node, 2).await {
-            let ours = epoch(&node, shard, group).await.unwrap();
+        for (shard, raft_group) in create(&node, 2).await {
+            let ours = epoch(&node, shard, raft_group).await.unwrap();
             let known = [None, Some(ours), Some(ours - 1), Some(ours + 1)];
-            let asked = OffsetsByTime(known.map(|epoch| (group, epoch, -1)).to_vec());
+            let asked = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec());
             let answers = node.router.ask(shard, asked).await.unwrap();
             // FENCED_LEADER_EPOCH and UNKNOWN_LEADER_EPOCH, whatever the API.
             let numbers: Vec<_> =

@@ -9,7 +9,7 @@ use flumen_io::{IoBackend, Machine};
 use flumen_log::{ShardLogSpec, journal};
 use flumen_model::node::limits::{BLOCK_BYTES, JOURNAL_FILES, Limits};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Code, GroupId, NodeId, ShardId};
+use flumen_model::{Code, NodeId, RaftGroupId, ShardId};
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -94,8 +94,9 @@ impl Node {
 
     /// Asks a shard for partitions that are not there, all at once.
     pub async fn ask_for_strangers(&self, shard: ShardId, count: u64) {
-        let groups = (1_000..1_000 + count).map(GroupId);
-        let asked: Vec<_> = groups.map(|group| self.router.ask(shard, LeaderEpochs(vec![group]))).collect();
+        let raft_groups = (1_000..1_000 + count).map(RaftGroupId);
+        let asked: Vec<_> =
+            raft_groups.map(|raft_group| self.router.ask(shard, LeaderEpochs(vec![raft_group]))).collect();
         for asked in asked {
             assert_eq!(asked.await.unwrap()[0].as_ref().unwrap_err().code, Code::UnknownTopic);
         }

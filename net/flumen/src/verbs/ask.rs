@@ -4,7 +4,7 @@
 use crate::cli::values::{Position, pattern};
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Servers, Settings};
-use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result, ShardId, UnixMillis};
+use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_wire::{
     DescribeRequest, FrameKind, GroupDescription, HelloReply, ListOffsetsRequest, MetadataRequest, OffsetOf,
     PartitionMetadata, Request, TopicMetadata, VERSION_ORDERS,
@@ -195,15 +195,15 @@ impl Ask {
     pub(crate) fn describe<'a>(
         &mut self,
         partitions: impl IntoIterator<Item = &'a PartitionMetadata>,
-    ) -> Result<BTreeMap<GroupId, GroupDescription>> {
-        let mut groups: BTreeMap<ShardId, Vec<GroupId>> = BTreeMap::new();
+    ) -> Result<BTreeMap<RaftGroupId, GroupDescription>> {
+        let mut raft_groups: BTreeMap<ShardId, Vec<RaftGroupId>> = BTreeMap::new();
         for partition in partitions {
-            groups.entry(partition.shard).or_default().push(partition.group);
+            raft_groups.entry(partition.shard).or_default().push(partition.group);
         }
         let mut all = BTreeMap::new();
-        for (shard, groups) in groups {
-            for groups in groups.chunks(DESCRIBE_AT_ONCE) {
-                let reply = self.shard(shard, &DescribeRequest { groups: groups.to_vec() })?;
+        for (shard, raft_groups) in raft_groups {
+            for raft_groups in raft_groups.chunks(DESCRIBE_AT_ONCE) {
+                let reply = self.shard(shard, &DescribeRequest { groups: raft_groups.to_vec() })?;
                 all.extend(reply.groups.into_iter().map(|group| (group.group, group)));
             }
         }

@@ -11,7 +11,7 @@ use flumen_client::blocking::RawConnection;
 use flumen_engine::Records;
 use flumen_engine::backup::Original;
 use flumen_model::node::limits::{Limits, PEER_FRAME_BYTES_MAX};
-use flumen_model::{Code, Error, GroupId, Kind, Offset, Result};
+use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::{NodeConfig, on_one_core};
 use flumen_wire::{CopyReply, CopyRequest, FrameKind, HelloReply};
@@ -53,10 +53,10 @@ struct Remote {
 
 impl Remote {
     /// A whole copy, as one piece.
-    fn fetch(&mut self, group: GroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
+    fn fetch(&mut self, raft_group: RaftGroupId, from: Option<Offset>, to: Offset) -> Result<CopyReply> {
         let began = Instant::now();
         loop {
-            match self.try_fetch(CopyRequest { group, from, to, position: 0 }) {
+            match self.try_fetch(CopyRequest { group: raft_group, from, to, position: 0 }) {
                 Err(error) if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed) => {
                     if began.elapsed() >= self.patience {
                         self.patience = PATIENCE_LEFT;
@@ -99,13 +99,13 @@ impl Remote {
 
 // These block, on a core that has nothing else to do.
 impl Original for Remote {
-    async fn image(&mut self, group: GroupId) -> Result<Bytes> {
-        Ok(self.fetch(group, None, Offset(0))?.piece)
+    async fn image(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
+        Ok(self.fetch(raft_group, None, Offset(0))?.piece)
     }
 
-    async fn records(&mut self, group: GroupId, (from, to): (Offset, Offset)) -> Result<Records> {
+    async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
         std::thread::sleep(self.due.saturating_duration_since(Instant::now()));
-        let (began, CopyReply { piece, end, .. }) = (Instant::now(), self.fetch(group, Some(from), to)?);
+        let (began, CopyReply { piece, end, .. }) = (Instant::now(), self.fetch(raft_group, Some(from), to)?);
         self.due = began + Duration::from_micros(piece.len() as u64 * 1_000_000 / self.bytes_per_second);
         self.copied.bytes += piece.len() as u64;
         self.copied.records += end.0.saturating_sub(from.0);
@@ -132,7 +132,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Ex
         bar: progress::share("copying"),
         copied: Copied::default(),
     };
-    let journal_bytes = remote.fetch(GroupId::METADATA, None, Offset(0))?.journal_bytes;
+    let journal_bytes = remote.fetch(RaftGroupId::METADATA, None, Offset(0))?.journal_bytes;
     let config = NodeConfig {
         data: args.directory.clone(),
         require_existing: false,

@@ -218,7 +218,7 @@ impl FoundPartition {
         FoundPartition {
             topic: report.topic.clone(),
             partition: report.partition.0,
-            group: report.group.0,
+            group: report.raft_group.0,
             shard: report.shard.0,
             log_start: report.log_start.0,
             end: report.end.0,

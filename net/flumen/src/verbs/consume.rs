@@ -17,7 +17,7 @@ use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
 use flumen_client::blocking::{Client, Subscriber};
 use flumen_client::{GroupSettings, OutOfRange, Record, Servers, Start, SubscriberSettings};
-use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{PartitionMetadata, TopicMetadata};
 use output::Output;
 use std::collections::BTreeMap;
@@ -245,9 +245,10 @@ impl Reading<'_> {
         for (topic, number, gap) in self.subscriber.take_gaps() {
             if self.args.group.is_none() {
                 // Nothing after a partition's end belongs to this reading.
-                let is_read = |group: &GroupId| !self.args.to_end || self.ends.contains_key(group);
-                match group_of(&self.topics, &topic, number).filter(is_read) {
-                    Some(group) => drop(self.next.insert(group, gap.end)),
+                let is_read =
+                    |raft_group: &RaftGroupId| !self.args.to_end || self.ends.contains_key(raft_group);
+                match raft_group_of(&self.topics, &topic, number).filter(is_read) {
+                    Some(raft_group) => drop(self.next.insert(raft_group, gap.end)),
                     None if self.args.to_end => continue,
                     None => {}
                 }
@@ -300,7 +301,9 @@ impl Reading<'_> {
     fn positions(&mut self) -> Positions {
         let positions = self.subscriber.positions().into_iter();
         positions
-            .filter_map(|(topic, number, offset)| Some((group_of(&self.topics, &topic, number)?, offset)))
+            .filter_map(|(topic, number, offset)| {
+                Some((raft_group_of(&self.topics, &topic, number)?, offset))
+            })
             .collect()
     }
 
@@ -311,14 +314,16 @@ impl Reading<'_> {
             return self.print(record);
         }
         self.look_up_added(&record.topic, record.partition)?;
-        let group = group_of(&self.topics, &record.topic, record.partition);
-        if self.args.to_end && !group.is_some_and(|group| self.is_before_end(group, record.offset)) {
+        let raft_group = raft_group_of(&self.topics, &record.topic, record.partition);
+        if self.args.to_end
+            && !raft_group.is_some_and(|raft_group| self.is_before_end(raft_group, record.offset))
+        {
             return Ok(true);
         }
-        if let Some(group) = group {
-            self.next.insert(group, record.offset.plus(1));
+        if let Some(raft_group) = raft_group {
+            self.next.insert(raft_group, record.offset.plus(1));
             if let Some(last) = self.args.last.filter(|_| !self.args.per_partition) {
-                return self.newest.add(group, record, last).map(|()| true);
+                return self.newest.add(raft_group, record, last).map(|()| true);
             }
         }
         self.print(record)
@@ -342,21 +347,21 @@ impl Reading<'_> {
     }
 
     /// Whether a record is this reading's; else it is for the next one.
-    fn is_before_end(&mut self, group: GroupId, offset: Offset) -> bool {
-        let end = self.ends.get(&group).copied();
+    fn is_before_end(&mut self, raft_group: RaftGroupId, offset: Offset) -> bool {
+        let end = self.ends.get(&raft_group).copied();
         if end <= Some(offset.plus(1)) {
-            self.ends.remove(&group);
+            self.ends.remove(&raft_group);
         }
-        self.next.entry(group).or_insert(offset);
+        self.next.entry(raft_group).or_insert(offset);
         Some(offset) < end
     }
 
     /// Whether every partition is where it ended when the reading began.
     fn is_at_end(&mut self) -> bool {
-        for (group, position) in self.positions() {
-            if self.ends.get(&group).is_some_and(|end| position >= *end) {
-                self.ends.remove(&group);
-                self.next.entry(group).or_insert(position);
+        for (raft_group, position) in self.positions() {
+            if self.ends.get(&raft_group).is_some_and(|end| position >= *end) {
+                self.ends.remove(&raft_group);
+                self.next.entry(raft_group).or_insert(position);
             }
         }
         self.ends.is_empty()
@@ -401,12 +406,14 @@ impl Reading<'_> {
             self.look_up_added(&topic, number)?;
         }
         // A partition that has shown nothing is kept where it began, so that the next reading begins there too.
-        for (group, position) in self.positions() {
-            self.next.entry(group).or_insert(position);
+        for (raft_group, position) in self.positions() {
+            self.next.entry(raft_group).or_insert(position);
         }
         let mut written = self.next.clone();
         for record in self.out.unwritten().iter().rev() {
-            written.extend(group_of(&self.topics, &record.topic, record.partition).zip(Some(record.offset)));
+            written.extend(
+                raft_group_of(&self.topics, &record.topic, record.partition).zip(Some(record.offset)),
+            );
         }
         self.keeper.iter_mut().try_for_each(|keeper| keeper.keep(&written, self.stop))?;
         // Until all have begun, it is tried again with each wait.
@@ -428,7 +435,7 @@ impl Reading<'_> {
         }
         if !self.ends.is_empty() && !self.is_stopped() {
             let kept = subscription::positions(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
-            self.ends.retain(|group, end| kept.get(group).is_none_or(|kept| kept.offset < *end));
+            self.ends.retain(|raft_group, end| kept.get(raft_group).is_none_or(|kept| kept.offset < *end));
         }
         Ok(true)
     }
@@ -449,7 +456,7 @@ impl Reading<'_> {
 }
 
 /// None of a partition that was added since the reading began.
-fn group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber) -> Option<GroupId> {
+fn raft_group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber) -> Option<RaftGroupId> {
     let at = topics.binary_search_by_key(&topic, |topic| &topic.name).ok()?;
     Some(topics[at].partitions.get(number.0 as usize)?.group)
 }

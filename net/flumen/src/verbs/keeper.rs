@@ -3,7 +3,7 @@
 
 use super::ask::Ask;
 use flumen_client::Servers;
-use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result};
+use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +17,13 @@ pub(crate) fn patience(stop: &AtomicBool) -> Duration {
 }
 
 /// How far a reader is, by partition: the next offset to read.
-pub(crate) type Positions = BTreeMap<GroupId, Offset>;
+pub(crate) type Positions = BTreeMap<RaftGroupId, Offset>;
 
 /// The positions of one subscription.
 pub(crate) struct Keeper {
     servers: Servers,
     name: String,
-    epochs: BTreeMap<GroupId, u32>,
+    epochs: BTreeMap<RaftGroupId, u32>,
     ask: Option<Ask>,
     kept: Positions,
 }
@@ -66,14 +66,14 @@ impl Keeper {
     /// Makes the node keep these.
     pub(crate) fn keep(&mut self, positions: &Positions, stop: &AtomicBool) -> Result<()> {
         let mut moved = positions.clone();
-        moved.retain(|group, offset| self.kept.get(group) != Some(offset));
+        moved.retain(|raft_group, offset| self.kept.get(raft_group) != Some(offset));
         if moved.is_empty() {
             return Ok(());
         }
-        let position = |(&group, &offset)| Position {
-            group,
+        let position = |(&raft_group, &offset)| Position {
+            group: raft_group,
             offset,
-            leader_epoch: self.epochs[&group],
+            leader_epoch: self.epochs[&raft_group],
             metadata: String::new(),
         };
         let positions = moved.iter().map(position).collect();
@@ -105,6 +105,6 @@ impl Keeper {
     }
 }
 
-fn leader_epochs(topic: &TopicMetadata) -> impl Iterator<Item = (GroupId, u32)> {
+fn leader_epochs(topic: &TopicMetadata) -> impl Iterator<Item = (RaftGroupId, u32)> {
     topic.partitions.iter().map(|partition| (partition.group, partition.leader_epoch))
 }

@@ -69,7 +69,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
 
 fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
     let (mut ask, name, number) = (Ask::connect(servers)?, &args.partition.topic, args.partition.partition);
-    let group = Ask::partition(&ask.topic(name)?, number)?.group;
+    let raft_group = Ask::partition(&ask.topic(name)?, number)?.group;
     let has = nodes_of(args, &ask)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < has {
         let message = format!(
@@ -77,7 +77,7 @@ fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
         );
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    Ok(Order::Move(group, args.to.clone()))
+    Ok(Order::Move(raft_group, args.to.clone()))
 }
 
 /// The nodes that shall have the partition.
@@ -168,7 +168,7 @@ fn partitions_left(progress: &Progress) -> u64 {
 fn is_done(order: &Order, progress: &Progress) -> bool {
     match order {
         Order::Finalize => true,
-        Order::Move(group, _) => !progress.moving.contains(group),
+        Order::Move(raft_group, _) => !progress.moving.contains(raft_group),
         Order::Remove(node, _) => !progress.leaving.contains(node),
         Order::Balance | Order::Undrain(_) if progress.is_balancing => false,
         _ => partitions_left(progress) == 0,

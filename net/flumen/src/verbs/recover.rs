@@ -5,7 +5,7 @@ use crate::print::table::{Side, Table};
 use crate::print::{self, Form, units};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::Loss;
-use flumen_model::{GroupId, Kind, NodeId, Result};
+use flumen_model::{Kind, NodeId, RaftGroupId, Result};
 use flumen_wire::{RECOVERY_CLIENT_ID, RecoverRequest};
 use serde::Serialize;
 use std::time::Duration;
@@ -66,10 +66,10 @@ impl Row {
     fn of(loss: &Loss) -> Row {
         let (partition, end) = (format!("{}/{}", loss.topic, loss.partition), loss.end);
         let (what, may_lose) = match (loss.group, loss.keeper, loss.records_missing) {
-            (GroupId::METADATA, ..) => {
+            (RaftGroupId::METADATA, ..) => {
                 ("metadata".to_owned(), "the last changes of topics and nodes".to_owned())
             }
-            (GroupId::POSITIONS, ..) => (
+            (RaftGroupId::POSITIONS, ..) => (
                 "offsets of groups".to_owned(),
                 "the last commits: consumers read some records again".to_owned(),
             ),
@@ -120,8 +120,8 @@ mod tests {
     use flumen_model::{Offset, PartitionNumber};
 
     fn row(topic: &str, keeper: Option<NodeId>, records_missing: u64) -> Row {
-        let (group, partition, end) = (GroupId::FIRST_DATA, PartitionNumber(0), Offset(7));
-        Row::of(&Loss { group, topic: topic.to_owned(), partition, keeper, end, records_missing })
+        let (raft_group, partition, end) = (RaftGroupId::FIRST_DATA, PartitionNumber(0), Offset(7));
+        Row::of(&Loss { group: raft_group, topic: topic.to_owned(), partition, keeper, end, records_missing })
     }
 
     #[test]

@@ -10,7 +10,7 @@ use flumen_engine::figures::unread;
 use flumen_model::batch::Batches;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::node::topic::check_name;
-use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis, records};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis, records};
 use flumen_wire::{
     CommitPositionsRequest, CommittedPosition, DeleteSubscriptionRequest, FetchPositionsRequest,
     FetchRequest, GroupDescription, ListSubscriptionsRequest, PartitionMetadata, Position, ReadersReply,
@@ -117,9 +117,9 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
     }
     let topics = ask.topics()?;
     let states = ask.describe(places(&topics).map(|(_, _, partition)| partition))?;
-    let lag = |group: GroupId, at: Option<&CommittedPosition>| {
+    let lag = |raft_group: RaftGroupId, at: Option<&CommittedPosition>| {
         let offset = at.map(|at| at.offset).unwrap_or_default();
-        states.get(&group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
+        states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
     };
     let mut table = Table::new(&[
         ("NAME", Side::Left),
@@ -134,7 +134,7 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         let read = read_places(&topics, &positions, is_group);
         let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
         let lag_records = read.iter().map(|(_, _, one)| lag(one.group, positions.get(&one.group))).sum();
-        let is_available = |group| states.get(group).is_some_and(|state| state.error.is_none());
+        let is_available = |raft_group| states.get(raft_group).is_some_and(|state| state.error.is_none());
         let partitions_unavailable = read.iter().filter(|(_, _, one)| !is_available(&one.group)).count();
         table.row([
             name.escape_debug().to_string(),
@@ -183,7 +183,10 @@ fn check_unread(ask: &mut Ask, name: &str) -> Result<()> {
 }
 
 /// A subscription's positions by group; none when there is no such subscription.
-pub(crate) fn positions(ask: &mut Ask, name: &str) -> Result<Option<BTreeMap<GroupId, CommittedPosition>>> {
+pub(crate) fn positions(
+    ask: &mut Ask,
+    name: &str,
+) -> Result<Option<BTreeMap<RaftGroupId, CommittedPosition>>> {
     match ask.node(&FetchPositionsRequest { subscription: name.to_owned() }) {
         Ok(reply) => {
             Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
@@ -195,14 +198,17 @@ pub(crate) fn positions(ask: &mut Ask, name: &str) -> Result<Option<BTreeMap<Gro
 
 /// The same for a reader, who begins a subscription that is not there. Only then must its name follow the rule: a group of
 /// Kafka's clients may have any.
-pub(crate) fn positions_or_new(ask: &mut Ask, name: &str) -> Result<BTreeMap<GroupId, CommittedPosition>> {
+pub(crate) fn positions_or_new(
+    ask: &mut Ask,
+    name: &str,
+) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
     match positions(ask, name)? {
         Some(positions) => Ok(positions),
         None => check_name("subscription", name).map(|()| BTreeMap::new()),
     }
 }
 
-fn known(ask: &mut Ask, name: &str) -> Result<BTreeMap<GroupId, CommittedPosition>> {
+fn known(ask: &mut Ask, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
     positions(ask, name)?.ok_or_else(|| {
         let message = format!("there is no subscription {name}; `flumen subscription list` shows all");
         Error::new(Code::UnknownSubscription, message)
@@ -240,14 +246,14 @@ fn places(topics: &[TopicMetadata]) -> impl Iterator<Item = (&TopicMetadata, usi
 }
 
 /// Whether there is a position in any partition of a topic.
-pub(crate) fn reads(positions: &BTreeMap<GroupId, CommittedPosition>, topic: &TopicMetadata) -> bool {
+pub(crate) fn reads(positions: &BTreeMap<RaftGroupId, CommittedPosition>, topic: &TopicMetadata) -> bool {
     topic.partitions.iter().any(|partition| positions.contains_key(&partition.group))
 }
 
 /// A group reads all partitions of its topics, those too that are newer than its positions. A subscription may have chosen some.
 fn read_places<'a>(
     topics: &'a [TopicMetadata],
-    positions: &BTreeMap<GroupId, CommittedPosition>,
+    positions: &BTreeMap<RaftGroupId, CommittedPosition>,
     is_group: bool,
 ) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
     let all = topics
@@ -344,7 +350,7 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
             vec![ask.topic(topic)?]
         }
         None => {
-            let groups: BTreeSet<GroupId> = known(ask, &args.name)?.into_keys().collect();
+            let groups: BTreeSet<RaftGroupId> = known(ask, &args.name)?.into_keys().collect();
             let mut topics = ask.topics()?;
             topics.retain(|topic| topic.partitions.iter().any(|partition| groups.contains(&partition.group)));
             topics

@@ -16,7 +16,8 @@ fn another_client_is_served_in_the_middle_of_a_long_pipeline() {
     let node = Node::start_with(&directory.path().join("data"), 1, &[]);
     node.ok(&["topic", "create", "t", "--partitions", "3000"]);
     let [busy, mut other] = [(); 2].map(|()| RawConnection::connect(node.addr, None).unwrap());
-    let group = other.call(&MetadataRequest { topics: Vec::new() }).unwrap().topics[0].partitions[0].group;
+    let raft_group =
+        other.call(&MetadataRequest { topics: Vec::new() }).unwrap().topics[0].partitions[0].group;
     let mut builder = BatchBuilder::new(1_000, Compression::None).unwrap();
     builder.append(UnixMillis(-1), None, Some(b"value"), &[]).unwrap();
     let batch = builder.finish();
@@ -24,11 +25,15 @@ fn another_client_is_served_in_the_middle_of_a_long_pipeline() {
     // Each Status request walks all partitions, and all of them fit one read.
     let mut frames = BytesMut::new();
     (0..3_000).for_each(|number| encode_request(number, &StatusRequest {}, &mut frames).unwrap());
-    encode_request(0, &ProduceRequest { group, acks: Acks::Quorum, batch: batch.clone() }, &mut frames)
-        .unwrap();
+    encode_request(
+        0,
+        &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.clone() },
+        &mut frames,
+    )
+    .unwrap();
     busy.socket().write_all(&frames).unwrap();
     busy.socket().read_exact(&mut [0]).unwrap();
-    other.send_batch(group, Acks::Quorum, &batch).unwrap();
+    other.send_batch(raft_group, Acks::Quorum, &batch).unwrap();
     match other.recv().unwrap() {
         Event::Appended { result, .. } => {
             assert_eq!(result.unwrap().base_offset, Offset(0), "it came second")

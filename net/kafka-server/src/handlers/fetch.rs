@@ -99,13 +99,13 @@ impl<B: IoBackend> Connection<B> {
             for (part, place) in asked.partitions.iter().zip(&mut places) {
                 let known =
                     topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, part.number));
-                let here = known.and_then(|partition| Ok((self.shard_of(partition)?, partition.group)));
+                let here = known.and_then(|partition| Ok((self.shard_of(partition)?, partition.raft_group)));
                 match (here, u64::try_from(part.offset)) {
                     (Err(code), _) => fetched[place] = PartAnswer::refused(code),
                     (_, Err(_)) => fetched[place] = PartAnswer::refused(Code::OffsetOutOfRange.kafka()),
-                    (Ok((shard, group)), Ok(offset)) => {
+                    (Ok((shard, raft_group)), Ok(offset)) => {
                         let part = FetchPart {
-                            group,
+                            raft_group,
                             leader_epoch: known_epoch(part.leader_epoch),
                             offset: Offset(offset),
                             bytes_max: usize::try_from(part.bytes_max).unwrap_or(0),
@@ -148,17 +148,17 @@ impl<B: IoBackend> Connection<B> {
         let (mut places, mut wanted) = (Vec::with_capacity(errands.len()), Vec::with_capacity(errands.len()));
         for (shard, errand) in errands {
             let (of_shard, parts): (Vec<_>, Vec<_>) =
-                errand.into_iter().map(|(place, part)| ((place, part.group), part)).unzip();
+                errand.into_iter().map(|(place, part)| ((place, part.raft_group), part)).unzip();
             places.push(of_shard);
             wanted.push((shard, parts));
         }
         let found = self.router().fetch(bounds, wanted).await;
         let brokers = OnceCell::new();
-        for ((place, group), part) in places.iter().flatten().zip(found.into_iter().flatten()) {
+        for ((place, raft_group), part) in places.iter().flatten().zip(found.into_iter().flatten()) {
             let mut answer = self.part_answer(part);
             if answer.error != codes::NONE {
                 let brokers = brokers.get_or_init(|| self.brokers());
-                answer.leader = brokers.new_leader(*group, answer.error);
+                answer.leader = brokers.new_leader(*raft_group, answer.error);
             }
             fetched[*place] = answer;
         }

@@ -23,7 +23,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::{Api, EncodedList, Header, StrBytes, codes};
 use flumen_model::cluster::Target;
 use flumen_model::node::limits::REPLICAS_MAX;
-use flumen_model::{Code, GroupId, Kind, NodeId, Result};
+use flumen_model::{Code, Kind, NodeId, RaftGroupId, Result};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,14 +64,14 @@ pub(super) fn listed_count(topic: &Topic, partition: &Partition) -> usize {
 
 /// The nodes for a partition that a client assigns to some brokers. Two get a third where there is one, since two voters stop when
 /// either fails. If it can, the third is a node that already has a copy.
-fn targets(view: &MetadataView, group: GroupId, brokers: &[BrokerId]) -> Vec<Target> {
+fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -> Vec<Target> {
     let mut nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.0 as u32)).collect();
-    if let ([_, _], Some((_, partition))) = (brokers, view.partition(group)) {
+    if let ([_, _], Some((_, partition))) = (brokers, view.partition(raft_group)) {
         let rank = |node: &&Node| {
             let is_in_one_rack =
                 nodes.iter().all(|id| view.node(*id).is_some_and(|named| named.shares_rack(node)));
             let copy = partition.wanted().iter().position(|replica| replica.node == node.id);
-            let turn = (group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
+            let turn = (raft_group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
             (node.away, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
         };
         let third =
@@ -83,12 +83,14 @@ fn targets(view: &MetadataView, group: GroupId, brokers: &[BrokerId]) -> Vec<Tar
 
 /// The topics whose replication factor changes between 2 and 3 when partitions get so many brokers. The factor belongs to the topic,
 /// and setting it makes every partition replicated, so it waits until no partition has a single replica.
-fn factor_changes(view: &MetadataView, counts: &BTreeMap<GroupId, usize>) -> Vec<Reshape> {
+fn factor_changes(view: &MetadataView, counts: &BTreeMap<RaftGroupId, usize>) -> Vec<Reshape> {
     let replicated = counts.iter().filter(|(_, count)| **count > 1 && view.size() >= REPLICAS_MAX);
-    let by_topic: BTreeMap<_, _> =
-        replicated.filter_map(|(group, count)| Some((view.home(*group)?.topic, *count))).collect();
-    let is_single =
-        |partition: &Partition| counts.get(&partition.group).map_or(partition.is_single, |count| *count == 1);
+    let by_topic: BTreeMap<_, _> = replicated
+        .filter_map(|(raft_group, count)| Some((view.partition_ref(*raft_group)?.topic, *count)))
+        .collect();
+    let is_single = |partition: &Partition| {
+        counts.get(&partition.raft_group).map_or(partition.is_single, |count| *count == 1)
+    };
     let changes = by_topic.into_iter().filter_map(|(id, count)| {
         let topic = view.topic_by_id(id)?;
         let is_due = (topic.replication == TWO) != (count == 2) && !topic.partitions.iter().any(is_single);
@@ -117,9 +119,9 @@ impl<B: IoBackend> Connection<B> {
                     .with_error_message(None);
                 let found = find(&view, &topic.name, asked.partition_index);
                 match found.and_then(|one| self.wish(&view, one, asked.replicas.as_deref(), may_resize)) {
-                    Ok(Some((group, brokers))) => {
-                        wishes.insert(group, brokers);
-                        answered_at.push((group, response.responses.len(), answers.len()));
+                    Ok(Some((raft_group, brokers))) => {
+                        wishes.insert(raft_group, brokers);
+                        answered_at.push((raft_group, response.responses.len(), answers.len()));
                     }
                     Ok(None) => {}
                     Err((code, why)) => {
@@ -143,8 +145,9 @@ impl<B: IoBackend> Connection<B> {
             return response.with_error_code(NOT_CONTROLLER);
         }
         let done = done.unwrap_or_default();
-        for (group, topic, part) in answered_at {
-            let (Some(result), answer) = (done.get(&group), &mut response.responses[topic].partitions[part])
+        for (raft_group, topic, part) in answered_at {
+            let (Some(result), answer) =
+                (done.get(&raft_group), &mut response.responses[topic].partitions[part])
             else {
                 continue;
             };
@@ -160,15 +163,16 @@ impl<B: IoBackend> Connection<B> {
     pub(super) async fn reassign(
         &self,
         view: &MetadataView,
-        wishes: &BTreeMap<GroupId, &[BrokerId]>,
-    ) -> Result<BTreeMap<GroupId, Result<()>>> {
-        let moves = wishes.iter().map(|(group, brokers)| (*group, targets(view, *group, brokers)));
+        wishes: &BTreeMap<RaftGroupId, &[BrokerId]>,
+    ) -> Result<BTreeMap<RaftGroupId, Result<()>>> {
+        let moves =
+            wishes.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
         let results = self.router().ask_controller(Reassign(moves.collect())).await?;
         let started = wishes
             .iter()
             .zip(&results)
             .filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
-        let counts = started.map(|((group, brokers), _)| (*group, brokers.len())).collect();
+        let counts = started.map(|((raft_group, brokers), _)| (*raft_group, brokers.len())).collect();
         for change in factor_changes(view, &counts) {
             self.router().ask_controller(ChangeMetadata(Box::new(change.into()))).await?;
         }
@@ -184,8 +188,8 @@ impl<B: IoBackend> Connection<B> {
         partition: &Partition,
         to: Option<&'a [BrokerId]>,
         may_resize: bool,
-    ) -> Checked<Option<(GroupId, &'a [BrokerId])>> {
-        let listed = view.partition(partition.group).map(|(topic, _)| listed_count(topic, partition));
+    ) -> Checked<Option<(RaftGroupId, &'a [BrokerId])>> {
+        let listed = view.partition(partition.raft_group).map(|(topic, _)| listed_count(topic, partition));
         let to = match to {
             None if partition.moving.is_none() => return Err(NOT_MOVING),
             None => &[],
@@ -197,7 +201,7 @@ impl<B: IoBackend> Connection<B> {
             Some(to) if to.len() > REPLICAS_MAX => return Err(NO_BROKERS),
             Some(to) => to,
         };
-        Ok(Some((partition.group, to)))
+        Ok(Some((partition.raft_group, to)))
     }
 
     pub(super) fn list_reassignments(
@@ -206,17 +210,17 @@ impl<B: IoBackend> Connection<B> {
         _version: i16,
     ) -> ListPartitionReassignmentsResponse {
         let (view, brokers) = (self.view(), self.brokers());
-        let asked: Option<BTreeSet<GroupId>> = request.topics.map(|topics| {
+        let asked: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
             let named = topics.iter().flat_map(|topic| {
                 topic.partition_indexes.iter().map(|number| find(&view, &topic.name, *number))
             });
-            named.flatten().map(|partition| partition.group).collect()
+            named.flatten().map(|partition| partition.raft_group).collect()
         });
         let ongoing = |partition: &Partition| {
             let moving = partition
                 .moving
                 .as_ref()
-                .filter(|_| asked.as_ref().is_none_or(|asked| asked.contains(&partition.group)))?;
+                .filter(|_| asked.as_ref().is_none_or(|asked| asked.contains(&partition.raft_group)))?;
             let all = brokers.placed(partition).replicas;
             let without = |brokers: &[BrokerId], places: &[Place]| {
                 brokers
@@ -255,7 +259,7 @@ impl<B: IoBackend> Connection<B> {
             asked.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
         let mut distinct = BTreeMap::new();
         for (done, (topic, number)) in named.enumerate() {
-            distinct.extend(find(&view, topic, number).map(|partition| (partition.group, partition)));
+            distinct.extend(find(&view, topic, number).map(|partition| (partition.raft_group, partition)));
             self.pace(done).await;
         }
         let refused = self.elect(distinct.into_values(), request.election_type).await;
@@ -263,8 +267,8 @@ impl<B: IoBackend> Connection<B> {
         for (topic, numbers) in asked {
             let mut results = EncodedList::new(header);
             for number in numbers {
-                let refusal =
-                    find(&view, &topic, number).map_or_else(Some, |one| refused.get(&one.group).copied());
+                let refusal = find(&view, &topic, number)
+                    .map_or_else(Some, |one| refused.get(&one.raft_group).copied());
                 let result = PartitionResult::default()
                     .with_partition_id(number)
                     .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
@@ -286,18 +290,18 @@ impl<B: IoBackend> Connection<B> {
         &self,
         partitions: impl Iterator<Item = &Partition>,
         kind: i8,
-    ) -> BTreeMap<GroupId, Refusal> {
-        let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<Place, Vec<GroupId>>::new());
-        for Partition { group, replicas, .. } in partitions {
+    ) -> BTreeMap<RaftGroupId, Refusal> {
+        let (mut refused, mut by_leader) = (BTreeMap::new(), BTreeMap::<Place, Vec<RaftGroupId>>::new());
+        for Partition { raft_group, replicas, .. } in partitions {
             let only = || {
                 Some(replicas[0].place())
                     .filter(|_| replicas.len() == 1)
-                    .and(self.view().first_place(*group)?)
+                    .and(self.view().first_place(*raft_group)?)
             };
-            let leader = self.router().leaders().of(*group).and_then(|known| known.leader).or_else(only);
+            let leader = self.router().leaders().of(*raft_group).and_then(|known| known.leader).or_else(only);
             let refusal = match (kind, leader) {
                 (PREFERRED, Some(leader)) if leader.0 != replicas[0].node => {
-                    by_leader.entry(leader).or_default().push(*group);
+                    by_leader.entry(leader).or_default().push(*raft_group);
                     NOT_PREFERRED
                 }
                 (PREFERRED | UNCLEAN, Some(_)) => NOT_NEEDED,
@@ -305,16 +309,16 @@ impl<B: IoBackend> Connection<B> {
                 (UNCLEAN, None) => NOT_UNCLEAN,
                 _ => (codes::INVALID_REQUEST, "an election is preferred (0) or unclean (1)"),
             };
-            refused.insert(*group, refusal);
+            refused.insert(*raft_group, refusal);
         }
-        let asked = by_leader.into_iter().map(|((node, shard), groups)| {
-            (self.router().ask_at(node, shard, Elect(groups.clone())), groups)
+        let asked = by_leader.into_iter().map(|((node, shard), raft_groups)| {
+            (self.router().ask_at(node, shard, Elect(raft_groups.clone())), raft_groups)
         });
-        for (answer, groups) in asked.collect::<Vec<_>>() {
-            for (group, _) in
-                groups.iter().zip(answer.await.unwrap_or_default()).filter(|(_, result)| result.is_ok())
+        for (answer, raft_groups) in asked.collect::<Vec<_>>() {
+            for (raft_group, _) in
+                raft_groups.iter().zip(answer.await.unwrap_or_default()).filter(|(_, result)| result.is_ok())
             {
-                refused.remove(group);
+                refused.remove(raft_group);
             }
         }
         refused

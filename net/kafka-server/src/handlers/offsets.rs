@@ -11,7 +11,7 @@ use flumen_kafka::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use flumen_kafka::{Api, codes};
-use flumen_model::{GroupId, ShardId};
+use flumen_model::{RaftGroupId, ShardId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -32,13 +32,13 @@ const LOOKUPS_MAX: usize = 16;
 
 /// The lookups of one request, counted by partition.
 #[derive(Default)]
-struct Lookups(BTreeMap<GroupId, usize>);
+struct Lookups(BTreeMap<RaftGroupId, usize>);
 
 impl Lookups {
-    fn admit(&mut self, (shard, group): (ShardId, GroupId)) -> Coded<(ShardId, GroupId)> {
-        let count = self.0.entry(group).or_default();
+    fn admit(&mut self, (shard, raft_group): (ShardId, RaftGroupId)) -> Coded<(ShardId, RaftGroupId)> {
+        let count = self.0.entry(raft_group).or_default();
         *count += 1;
-        if *count <= LOOKUPS_MAX { Ok((shard, group)) } else { Err(codes::INVALID_REQUEST) }
+        if *count <= LOOKUPS_MAX { Ok((shard, raft_group)) } else { Err(codes::INVALID_REQUEST) }
     }
 }
 
@@ -61,10 +61,10 @@ impl<B: IoBackend> Connection<B> {
                     Ok(_) if !is_time(part.timestamp, version) => {
                         answer.error_code = codes::UNSUPPORTED_VERSION;
                     }
-                    Ok((shard, group)) => {
+                    Ok((shard, raft_group)) => {
                         let known = known_epoch(part.current_leader_epoch);
-                        asked.push((shard, (group, known, here(part.timestamp))));
-                        times.push((part.timestamp, shard, group));
+                        asked.push((shard, (raft_group, known, here(part.timestamp))));
+                        times.push((part.timestamp, shard, raft_group));
                     }
                     Err(code) => answer.error_code = code,
                 }
@@ -81,11 +81,11 @@ impl<B: IoBackend> Connection<B> {
             }
             match found.next().expect("every known partition was asked for") {
                 ((LATEST_TIERED, ..), Ok(_)) => {}
-                ((_, shard, group), Ok((offset, timestamp))) => {
+                ((_, shard, raft_group), Ok((offset, timestamp))) => {
                     part.offset = offset.map_or(-1, |offset| signed(offset.0));
                     part.timestamp = timestamp.0;
                     if let Some(offset) = offset.filter(|_| version >= EPOCHS_FROM) {
-                        offsets.push((shard, (group, offset)));
+                        offsets.push((shard, (raft_group, offset)));
                         epochs.push(&mut part.leader_epoch);
                     }
                 }
@@ -116,10 +116,10 @@ impl<B: IoBackend> Connection<B> {
             for part in topic.partitions {
                 let mut answer = EpochEndOffset::default().with_partition(part.partition);
                 match self.place(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
-                    Ok((shard, group)) => {
+                    Ok((shard, raft_group)) => {
                         // A negative one is later than any: there never was such a leader.
                         let epoch = part.leader_epoch as u32;
-                        asked.push((shard, (group, known_epoch(part.current_leader_epoch), epoch)));
+                        asked.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
                     }
                     Err(code) => answer.error_code = code,
                 }

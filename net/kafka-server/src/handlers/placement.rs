@@ -11,7 +11,7 @@ use flumen_kafka::messages::BrokerId;
 use flumen_kafka::messages::create_partitions_request::CreatePartitionsTopic;
 use flumen_kafka::messages::create_topics_request::CreatableTopic;
 use flumen_model::node::limits::REPLICAS_MAX;
-use flumen_model::{Error, GroupId, NodeId, Result};
+use flumen_model::{Error, NodeId, RaftGroupId, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -117,9 +117,9 @@ impl<B: IoBackend> Connection<B> {
                 partition.wanted().iter().zip(brokers).all(|(has, named)| has.node.0 as i32 == named.0);
             // In a cluster of two only one node votes, and it leads whatever the order.
             let is_fixed = brokers.len() == 2 && view.size() == 2;
-            (!is_there && !is_fixed).then_some((partition.group, brokers))
+            (!is_there && !is_fixed).then_some((partition.raft_group, brokers))
         });
-        let differing: BTreeMap<GroupId, &[BrokerId]> = differing.collect();
+        let differing: BTreeMap<RaftGroupId, &[BrokerId]> = differing.collect();
         if differing.is_empty() {
             return Ok(());
         }
@@ -136,17 +136,17 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Waits until the partitions have moved and their first replicas lead, unless a replica is offline.
-    async fn await_arrival(&self, groups: &[GroupId]) {
+    async fn await_arrival(&self, raft_groups: &[RaftGroupId]) {
         let backend = self.server.backend();
         let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
         let is_pending = |view: &MetadataView, partition: &Partition| {
-            let leader = self.router().place_of(view, partition.group).map(|(node, _)| node);
+            let leader = self.router().place_of(view, partition.raft_group).map(|(node, _)| node);
             let has_arrived = partition.moving.is_none() && leader == Some(partition.replicas[0].node);
             !has_arrived && !view.is_any_away(&partition.places())
         };
         while backend.now() < deadline {
             let view = self.view();
-            let partitions = groups.iter().filter_map(|group| Some(view.partition(*group)?.1));
+            let partitions = raft_groups.iter().filter_map(|raft_group| Some(view.partition(*raft_group)?.1));
             let pending: Vec<_> = partitions.filter(|partition| is_pending(&view, partition)).collect();
             if pending.is_empty() {
                 return;

@@ -116,7 +116,7 @@ impl<B: IoBackend> Connection<B> {
 
     async fn log_start(&self, view: &MetadataView, topic: &Topic, number: PartitionNumber) -> Result<Offset> {
         let retry = || Error::new(Code::NotReady, "the partition has no leader at the moment: retry");
-        let group = topic.partitions[number.0 as usize].group;
+        let group = topic.partitions[number.0 as usize].raft_group;
         let (node, shard) = self.router().place_of(view, group).ok_or_else(retry)?;
         let described = self.router().ask_at(node, shard, Describe(vec![group])).await.and_then(only);
         described.map(|partition| partition.log_start).map_err(|_| retry())

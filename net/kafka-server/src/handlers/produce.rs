@@ -14,7 +14,7 @@ use flumen_io::{IoBackend, Stream};
 use flumen_kafka::produce::{ProducePartition, ProduceRequest, Produced, encode_reply};
 use flumen_kafka::{Api, Header, TopicRef, codes};
 use flumen_model::batch::{BatchView, Compression};
-use flumen_model::{GroupId, Offset, Result, ShardId};
+use flumen_model::{Offset, RaftGroupId, Result, ShardId};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,8 +31,8 @@ type Answer = Vec<(TopicRef, Vec<Produced>)>;
 /// What goes to one shard, and the places of its answers: topic and partition in the request, and the group.
 #[derive(Default)]
 struct Load {
-    batches: Vec<(GroupId, BytesMut)>,
-    places: Vec<(usize, usize, GroupId)>,
+    batches: Vec<(RaftGroupId, BytesMut)>,
+    places: Vec<(usize, usize, RaftGroupId)>,
 }
 
 impl<B: IoBackend> Connection<B> {
@@ -79,7 +79,7 @@ impl<B: IoBackend> Connection<B> {
                     }
                     Err(error) => vec![Err(error); places.len()],
                 };
-                for ((topic, partition, group), result) in places.into_iter().zip(results) {
+                for ((topic, partition, raft_group), result) in places.into_iter().zip(results) {
                     let part = &mut answer[topic].1[partition];
                     if let Err(error) = &result {
                         this.figures().refused(error);
@@ -87,7 +87,7 @@ impl<B: IoBackend> Connection<B> {
                     *part = produced(part.number, result);
                     if part.error != codes::NONE {
                         let brokers = brokers.get_or_init(|| this.brokers());
-                        part.leader = brokers.new_leader(group, part.error);
+                        part.leader = brokers.new_leader(raft_group, part.error);
                     }
                 }
             }
@@ -138,7 +138,7 @@ impl<B: IoBackend> Connection<B> {
                 let known = known.map_err(|code| refusal(code, "there is no such partition".to_owned()));
                 let here = known.and_then(|to| {
                     let shard = self.shard_of(to).map_err(|code| refusal(code, ELSEWHERE.to_owned()))?;
-                    Ok((shard, to.group))
+                    Ok((shard, to.raft_group))
                 });
                 let taken = match (all, here) {
                     (Some(refused), _) => Err(refused.clone()),
@@ -147,12 +147,12 @@ impl<B: IoBackend> Connection<B> {
                 };
                 parts.push(match taken {
                     Err(refused) => Produced { number, ..refused },
-                    Ok((shard, group)) => {
+                    Ok((shard, raft_group)) => {
                         let client = || (self.client.borrow().clone(), self.stream.peer_addr());
-                        self.shard().warn_of_future_timestamp(group, &records, client);
+                        self.shard().warn_of_future_timestamp(raft_group, &records, client);
                         let load = loads.entry(shard).or_default();
-                        load.batches.push((group, records));
-                        load.places.push((at, parts.len(), group));
+                        load.batches.push((raft_group, records));
+                        load.places.push((at, parts.len(), raft_group));
                         Produced { number, ..refusal(codes::NONE, String::new()) }
                     }
                 });
@@ -167,7 +167,7 @@ impl<B: IoBackend> Connection<B> {
     async fn prepare(
         &self,
         version: i16,
-        group: GroupId,
+        raft_group: RaftGroupId,
         records: &mut [u8],
     ) -> std::result::Result<(), Produced> {
         let Ok(batch) = BatchView::parse(records) else { return Ok(()) };
@@ -177,7 +177,7 @@ impl<B: IoBackend> Connection<B> {
             return Err(refusal(codes::UNSUPPORTED_COMPRESSION_TYPE, message));
         }
         flumen_model::batch::assign(records, Offset(0), 0);
-        self.router().validate_batch(self.shard(), group, records).await.map_err(|error| {
+        self.router().validate_batch(self.shard(), raft_group, records).await.map_err(|error| {
             self.figures().refused(&error);
             produced(0, Err(error))
         })

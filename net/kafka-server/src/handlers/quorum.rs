@@ -11,7 +11,7 @@ use flumen_kafka::messages::describe_quorum_response::{
     self as response, PartitionData, ReplicaState, TopicData,
 };
 use flumen_kafka::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
-use flumen_model::GroupId;
+use flumen_model::RaftGroupId;
 use flumen_model::cluster::{Holding, Survey};
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ impl<B: IoBackend> Connection<B> {
         for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
             let replicas =
                 timeout(backend, deadline.since(backend.now()), pending).await.ok().and_then(Result::ok);
-            let is_metadata = |replica: &Holding| replica.group == GroupId::METADATA && !replica.is_damaged;
+            let is_metadata =
+                |replica: &Holding| replica.group == RaftGroupId::METADATA && !replica.is_damaged;
             reports.push((node, replicas.into_iter().flatten().find(is_metadata)));
         }
         reports

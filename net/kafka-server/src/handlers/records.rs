@@ -19,7 +19,7 @@ use flumen_kafka::messages::{
     DescribeProducersRequest, DescribeProducersResponse, ProducerId,
 };
 use flumen_kafka::{Api, EncodedList, Header, codes};
-use flumen_model::{Code, GroupId, Offset, Result};
+use flumen_model::{Code, Offset, RaftGroupId, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -45,7 +45,7 @@ impl<B: IoBackend> Connection<B> {
                     before => u64::try_from(before).map(|before| Some(Offset(before))),
                 };
                 match (self.place(&topic.name, part.partition_index), before) {
-                    (Ok((shard, group)), Ok(before)) => asked.push((shard, (group, before))),
+                    (Ok((shard, raft_group)), Ok(before)) => asked.push((shard, (raft_group, before))),
                     (Ok(_), Err(_)) => answer.error_code = Code::OffsetOutOfRange.kafka(),
                     (Err(code), _) => answer.error_code = code,
                 }
@@ -74,25 +74,25 @@ impl<B: IoBackend> Connection<B> {
     ) -> DescribeLogDirsResponse {
         let view = self.view();
         let wanted = request.topics.map(|topics| {
-            let mut wanted = BTreeSet::<GroupId>::new();
+            let mut wanted = BTreeSet::<RaftGroupId>::new();
             for named in topics {
                 let Some(topic) = view.topic(named.topic.as_str()) else { continue };
                 let found =
                     named.partitions.iter().filter_map(|number| super::partition(topic, *number).ok());
-                wanted.extend(found.map(|partition| partition.group));
+                wanted.extend(found.map(|partition| partition.raft_group));
             }
             wanted
         });
-        let is_wanted = |group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&group));
+        let is_wanted = |raft_group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&raft_group));
         let mut asked = Vec::new();
         let mut topics = Vec::new();
         for topic in view.topics() {
             let name = name_of(topic);
             let mut partitions = Vec::new();
-            for part in topic.partitions.iter().filter(|part| is_wanted(part.group)) {
+            for part in topic.partitions.iter().filter(|part| is_wanted(part.raft_group)) {
                 // Each broker speaks of its own disk.
                 let Ok(shard) = self.shard_of(part) else { continue };
-                asked.push((shard, part.group));
+                asked.push((shard, part.raft_group));
                 let number = part.number.0 as i32;
                 partitions.push(DescribeLogDirsPartition::default().with_partition_index(number));
             }
@@ -125,17 +125,21 @@ impl<B: IoBackend> Connection<B> {
             let mut partitions = EncodedList::new(header);
             for numbers in topic.partition_indexes.chunks(SLICE) {
                 let places: Vec<_> = numbers.iter().map(|number| self.place(&topic.name, *number)).collect();
-                let distinct: BTreeSet<_> =
-                    places.iter().flatten().copied().filter(|(_, group)| repeats.allows(group)).collect();
+                let distinct: BTreeSet<_> = places
+                    .iter()
+                    .flatten()
+                    .copied()
+                    .filter(|(_, raft_group)| repeats.allows(raft_group))
+                    .collect();
                 let found = self.ask_owners(distinct.iter().copied().collect(), Producers).await;
                 let found: BTreeMap<_, _> = distinct.into_iter().zip(found).collect();
                 for (number, place) in numbers.iter().zip(places) {
                     let entry = PartitionResponse::default().with_partition_index(*number);
                     match place.map(|place| (place.1, found.get(&place))) {
                         Err(code) => _ = partitions.push(&entry.with_error_code(code)),
-                        Ok((group, Some(Ok(producers)))) if repeats.allows(&group) => {
+                        Ok((raft_group, Some(Ok(producers)))) if repeats.allows(&raft_group) => {
                             let entry = entry.with_active_producers(producers.iter().map(shown).collect());
-                            repeats.record(group, partitions.push(&entry));
+                            repeats.record(raft_group, partitions.push(&entry));
                         }
                         Ok((_, Some(Err(error)))) => {
                             partitions.push(&entry.with_error_code(code_on(Api::DescribeProducers, error)));

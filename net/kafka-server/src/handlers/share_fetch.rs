@@ -16,7 +16,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_kafka::share::{Refusal, SharePartition, ShareReply, ShareRequest};
 use flumen_kafka::{Api, Header, TopicRef, codes};
-use flumen_model::{GroupId, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -42,7 +42,8 @@ impl<B: IoBackend> Connection<B> {
                 let moved = codes::NOT_LEADER_OR_FOLLOWER;
                 if [part.fetched.0, part.acknowledged.0].contains(&moved) {
                     let place = self.share_place((*topic, *number));
-                    part.leader = place.ok().and_then(|(_, group)| brokers.new_leader(group, moved));
+                    part.leader =
+                        place.ok().and_then(|(_, raft_group)| brokers.new_leader(raft_group, moved));
                     leaders.extend(part.leader);
                 }
             }
@@ -78,16 +79,16 @@ impl<B: IoBackend> Connection<B> {
 
     /// Others get at once what the member still has.
     pub(crate) async fn end_share_session(&self, session: ShareSession) {
-        for (shard, group) in session.lent_from {
+        for (shard, raft_group) in session.lent_from {
             // If it does not get through, their time is over soon.
-            let _ = self.router().ask(shard, LeaveQueue { group, line: session.holder.line }).await;
+            let _ = self.router().ask(shard, LeaveQueue { raft_group, line: session.holder.line }).await;
         }
     }
 
-    fn share_place(&self, (topic, number): SharePartition) -> Coded<(ShardId, GroupId)> {
+    fn share_place(&self, (topic, number): SharePartition) -> Coded<(ShardId, RaftGroupId)> {
         let topic = self.topic(&TopicRef::Id(topic))?;
         let partition = partition(&topic, number)?;
-        Ok((self.shard_of(partition)?, partition.group))
+        Ok((self.shard_of(partition)?, partition.raft_group))
     }
 
     /// All partitions at once: they share a write.
@@ -99,8 +100,8 @@ impl<B: IoBackend> Connection<B> {
                 _ if said.is_empty() => {}
                 (Err(code), _) => part.acknowledged = Refusal(code, None),
                 (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
-                (Ok((shard, group)), Ok(spoken)) => {
-                    let settle = SettleLent { group, member: session.holder.member, spoken };
+                (Ok((shard, raft_group)), Ok(spoken)) => {
+                    let settle = SettleLent { raft_group, member: session.holder.member, spoken };
                     let settle = SettleShared { share: request.group.as_str().into(), settle };
                     asked.push((*named, self.server.backend().spawn(self.router().ask(shard, settle))));
                 }
@@ -116,18 +117,18 @@ impl<B: IoBackend> Connection<B> {
 
     async fn acquire(&self, request: &ShareRequest, session: &mut ShareSession, reply: &mut ShareReply) {
         let is_new = self.learn_group(&request.group, session).await;
-        let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<GroupId>>::new(), BTreeMap::new());
+        let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
         for named in &session.partitions.clone() {
             match (self.share_place(*named), &is_new) {
-                (Ok((shard, group)), _) if session.may_read(named.0) => {
+                (Ok((shard, raft_group)), _) if session.may_read(named.0) => {
                     if let Err(error) =
-                        self.open_if_added(&request.group, session, *named, (shard, group)).await
+                        self.open_if_added(&request.group, session, *named, (shard, raft_group)).await
                     {
                         reply.part(*named).fetched = refusal(Api::ShareFetch, &error);
                         continue;
                     }
-                    by_shard.entry(shard).or_default().push(group);
-                    names.insert(group, *named);
+                    by_shard.entry(shard).or_default().push(raft_group);
+                    names.insert(raft_group, *named);
                 }
                 (Err(code), _) => reply.part(*named).fetched = Refusal(code, None),
                 (_, Err(error)) => reply.part(*named).fetched = refusal(Api::ShareFetch, error),
@@ -141,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
         let wish = ShareWish {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
-            groups: in_turn(by_shard, session.turn),
+            raft_groups: in_turn(by_shard, session.turn),
             records_max: request.records_max.unsigned_abs(),
             bytes_max: bytes_max.min(self.shard().limits().reply_bytes_per_connection_max),
             whole_batches: request.whole_batches,
@@ -154,14 +155,14 @@ impl<B: IoBackend> Connection<B> {
             self.router().take_shared(&wish, if is_whole { wait_of(request) } else { Duration::ZERO }).await;
         let is_refused = found.taken.is_empty() && !(is_whole && found.refused.is_empty());
         let bytes = found.taken.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
-        self.note_owners(wish.groups.iter().map(|(shard, _)| *shard), bytes);
-        for (group, error) in found.refused {
+        self.note_owners(wish.raft_groups.iter().map(|(shard, _)| *shard), bytes);
+        for (raft_group, error) in found.refused {
             self.figures().refused(&error);
-            reply.part(names[&group]).fetched = refusal(Api::ShareFetch, &error);
+            reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
-        for TakenRecords { group, lent, records } in found.taken {
-            session.lent_from.extend(self.share_place(names[&group]));
-            let part = reply.part(names[&group]);
+        for TakenRecords { raft_group, lent, records } in found.taken {
+            session.lent_from.extend(self.share_place(names[&raft_group]));
+            let part = reply.part(names[&raft_group]);
             part.acquired = lent.iter().map(|lent| (lent.first..lent.end, lent.deliveries)).collect();
             part.records = records;
         }
@@ -186,7 +187,7 @@ impl<B: IoBackend> Connection<B> {
         } else {
             let asked = self.router().ask_groups(DescribeShareGroups { groups: vec![name.to_owned()] });
             if let Ok(Ok(told)) = timeout(backend, ANSWERED_WITHIN, backend.spawn(asked)).await {
-                session.group = only(told).map(|group| group.stored).unwrap_or_default();
+                session.group = only(told).map(|raft_group| raft_group.stored).unwrap_or_default();
             }
         }
         session.ask_at = backend.now().plus(ASK_EVERY);
@@ -205,13 +206,13 @@ fn wait_of(request: &ShareRequest) -> Duration {
 }
 
 /// Shards and their partitions, so that each is the very first in some turn.
-fn in_turn(by_shard: BTreeMap<ShardId, Vec<GroupId>>, turn: usize) -> Vec<(ShardId, Vec<GroupId>)> {
+fn in_turn(by_shard: BTreeMap<ShardId, Vec<RaftGroupId>>, turn: usize) -> Vec<(ShardId, Vec<RaftGroupId>)> {
     let mut shards = Vec::from_iter(by_shard);
     let count = shards.len().max(1);
     shards.rotate_left(turn % count);
-    for (_, groups) in &mut shards {
-        let first = turn / count % groups.len();
-        groups.rotate_left(first);
+    for (_, raft_groups) in &mut shards {
+        let first = turn / count % raft_groups.len();
+        raft_groups.rotate_left(first);
     }
     shards
 }

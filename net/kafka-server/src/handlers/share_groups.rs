@@ -28,7 +28,7 @@ use flumen_kafka::messages::{
 use flumen_kafka::share::Refusal;
 use flumen_kafka::share_offsets::{self, GroupOffsets, PartitionOffset};
 use flumen_kafka::{Api, EncodedList, Header};
-use flumen_model::{Code, Error, GroupId, Kind, Offset, Result, TopicId};
+use flumen_model::{Code, Error, Kind, Offset, RaftGroupId, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<B: IoBackend> Connection<B> {
@@ -141,13 +141,13 @@ impl<B: IoBackend> Connection<B> {
         for (done, (name, number)) in
             named.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, one))).enumerate()
         {
-            groups.extend(group_of(view, name, *number));
+            groups.extend(raft_group_of(view, name, *number));
             self.pace(done).await;
         }
         let found = all_led(self.router().count_shared(view, &asked.group_id, groups.into_iter()).await)?;
         let offset = |name: &str, number| {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
-            match group_of(view, name, number).map(|group| &found[&group]) {
+            match raft_group_of(view, name, number).map(|group| &found[&group]) {
                 Ok(Ok(Some(QueueStanding { counts, first, .. }))) => {
                     let lag = signed(counts.ready + counts.lent + counts.waiting + counts.dead);
                     PartitionOffset { start: signed(first.0), lag, ..unknown }
@@ -191,14 +191,14 @@ impl<B: IoBackend> Connection<B> {
         self.alter_share_group(name, ShareChange::Read(read.collect())).await?;
         let starts = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter_map(|part| {
-                let group = group_of(view, &topic.topic_name, part.partition_index).ok()?;
+                let group = raft_group_of(view, &topic.topic_name, part.partition_index).ok()?;
                 Some((group, u64::try_from(part.start_offset).ok().map(Offset)))
             })
         });
         let done = all_led(self.router().reset_shared(view, name, &starts.collect()).await)?;
         let topics = request.topics.iter().map(|topic| {
             let parts = topic.partitions.iter().map(|part| {
-                let done = group_of(view, &topic.topic_name, part.partition_index)
+                let done = raft_group_of(view, &topic.topic_name, part.partition_index)
                     .and_then(|group| done[&group].clone());
                 let (code, message) = outcome(Api::AlterShareGroupOffsets, &done);
                 AlteredPartition::default()
@@ -231,7 +231,7 @@ impl<B: IoBackend> Connection<B> {
         let forgotten = forgotten.await;
         let mut topics = EncodedList::new(header);
         for topic in request.topics.iter().filter(|_| forgotten.is_ok()) {
-            let (code, message) = outcome(api, &group_of(view, &topic.topic_name, 0));
+            let (code, message) = outcome(api, &raft_group_of(view, &topic.topic_name, 0));
             let entry = DeletedTopic::default()
                 .with_topic_name(topic.topic_name.clone())
                 .with_topic_id(id_of(view, &topic.topic_name).0)
@@ -254,16 +254,16 @@ fn or_new(group: Result<ShareGroup>) -> Result<ShareGroup> {
 }
 
 /// What passes is said of the whole group: only then admin clients ask again.
-fn all_led<T>(answers: BTreeMap<GroupId, Result<T>>) -> Result<BTreeMap<GroupId, Result<T>>> {
+fn all_led<T>(answers: BTreeMap<RaftGroupId, Result<T>>) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
     let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
     let passing = errors.find(|error| matches!(error.code.kind(), Kind::Retry | Kind::NotLeader)).cloned();
     passing.map_or(Ok(answers), Err)
 }
 
-fn group_of(view: &MetadataView, topic: &str, number: i32) -> Result<GroupId> {
+fn raft_group_of(view: &MetadataView, topic: &str, number: i32) -> Result<RaftGroupId> {
     let found = view.topic(topic).and_then(|topic| partition(topic, number).ok());
     found
-        .map(|partition| partition.group)
+        .map(|partition| partition.raft_group)
         .ok_or_else(|| Error::new(Code::UnknownTopic, "there is no such topic or partition"))
 }
 

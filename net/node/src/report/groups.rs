@@ -8,7 +8,7 @@ use flumen_engine::positions::{Positions, Subscription};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
-use flumen_model::{GroupId, PartitionNumber, TopicId};
+use flumen_model::{PartitionNumber, RaftGroupId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(super) async fn add<B: IoBackend>(
     let Some(control) = shard.control() else { return };
     let view = shard.view();
     // Every node has the offsets. Only the coordinator reports them, so a sum over nodes counts each group once.
-    if view.is_cluster() && shard.leader_of(GroupId::POSITIONS) != Some(shard.node()) {
+    if view.is_cluster() && shard.leader_of(RaftGroupId::POSITIONS) != Some(shard.node()) {
         return;
     }
     // A snapshot: commits go on meanwhile.
@@ -77,8 +77,8 @@ async fn remote_ends<B: IoBackend>(
     let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for topic in topics.iter().filter_map(|id| view.topic_by_id(*id)) {
         for partition in topic.partitions.iter().filter(|one| one.on(shard.node()).is_none()) {
-            if let Some(leader) = router.place_of(&view, partition.group) {
-                by_leader.entry(leader).or_default().push((partition.group, topic.id, partition.number));
+            if let Some(leader) = router.place_of(&view, partition.raft_group) {
+                by_leader.entry(leader).or_default().push((partition.raft_group, topic.id, partition.number));
             }
         }
     }

@@ -10,8 +10,8 @@ use flumen_engine::metadata::Metadata;
 use flumen_engine::positions::Positions;
 use flumen_io::IoBackend;
 use flumen_io::mem::{Aim, Link, MemBackend};
-use flumen_log::GroupState;
-use flumen_model::{GroupId, Kind, Offset, Result};
+use flumen_log::RaftGroupState;
+use flumen_model::{Kind, Offset, RaftGroupId, Result};
 use flumen_node::backup::back_up;
 use flumen_node::check::check_directory;
 use flumen_wire::{
@@ -26,12 +26,17 @@ const SPARE: usize = 3;
 struct Cluster(Rc<Nodes>);
 
 impl Original for Cluster {
-    async fn image(&mut self, group: GroupId) -> Result<Bytes> {
-        Ok(self.0.insist(&CopyRequest { group, from: None, to: Offset(0), position: 0 }).await?.piece)
+    async fn image(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
+        Ok(self
+            .0
+            .insist(&CopyRequest { group: raft_group, from: None, to: Offset(0), position: 0 })
+            .await?
+            .piece)
     }
 
-    async fn records(&mut self, group: GroupId, (from, to): (Offset, Offset)) -> Result<Records> {
-        let reply = self.0.insist(&CopyRequest { group, from: Some(from), to, position: 0 }).await?;
+    async fn records(&mut self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> Result<Records> {
+        let reply =
+            self.0.insist(&CopyRequest { group: raft_group, from: Some(from), to, position: 0 }).await?;
         Ok(Records { runs: vec![reply.piece], end: reply.end })
     }
 
@@ -68,9 +73,9 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
 fn a_loss_of_power_leaves_a_backup_whole_and_never_shorter() {
     each(4, |nodes| async move {
         nodes.stock("orders", -1, 20).await;
-        let group = nodes.insist(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics[0].partitions
-            [0]
-        .group;
+        let raft_group = nodes.insist(&MetadataRequest { topics: Vec::new() }).await.unwrap().topics[0]
+            .partitions[0]
+            .group;
         let mut end = back_up_until(&nodes, u64::MAX).await;
         assert_eq!(end, 20);
         for round in 0..6 {
@@ -79,7 +84,10 @@ fn a_loss_of_power_leaves_a_backup_whole_and_never_shorter() {
             for _ in 0..15 {
                 nodes.produce("orders", 0, &"x".repeat(20_000)).await;
             }
-            nodes.insist(&TrimRequest { group, before_offset: Offset(18 * round as u64) }).await.unwrap();
+            nodes
+                .insist(&TrimRequest { group: raft_group, before_offset: Offset(18 * round as u64) })
+                .await
+                .unwrap();
             let before =
                 std::mem::replace(&mut end, back_up_until(&nodes, 1 + nodes.backend.entropy() % 60).await);
             assert!(end >= before);
@@ -103,35 +111,41 @@ fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
             nodes.stock(&name, -1, 1).await;
             let healthy = (lagging + 1) % 3;
             let described = nodes.native(healthy, &MetadataRequest { topics: vec![name.clone()] }).await;
-            let group = described.unwrap().unwrap().topics[0].partitions[0].group;
-            let positions = vec![Position { group, offset: Offset(1), leader_epoch: 0, metadata: "".into() }];
+            let raft_group = described.unwrap().unwrap().topics[0].partitions[0].group;
+            let positions =
+                vec![Position { group: raft_group, offset: Offset(1), leader_epoch: 0, metadata: "".into() }];
             let commit = CommitPositionsRequest { subscription: name.clone(), positions };
             while !matches!(nodes.native(healthy, &commit).await, Some(Ok(_))) {}
 
-            let is_current = async |group| -> Result<bool> {
-                let request = CopyRequest { group, from: None, to: Offset(0), position: 0 };
-                let state = GroupState::decode(nodes.native(lagging, &request).await.unwrap()?.piece, group)?;
-                Ok(match group {
-                    GroupId::POSITIONS => Positions::restore(&state.machine)?.subscription(&name).is_some(),
-                    GroupId::METADATA => Metadata::restore(&state.machine)?.view().topic(&name).is_some(),
+            let is_current = async |raft_group| -> Result<bool> {
+                let request = CopyRequest { group: raft_group, from: None, to: Offset(0), position: 0 };
+                let state = RaftGroupState::decode(
+                    nodes.native(lagging, &request).await.unwrap()?.piece,
+                    raft_group,
+                )?;
+                Ok(match raft_group {
+                    RaftGroupId::POSITIONS => {
+                        Positions::restore(&state.machine)?.subscription(&name).is_some()
+                    }
+                    RaftGroupId::METADATA => Metadata::restore(&state.machine)?.view().topic(&name).is_some(),
                     _ => state.next_offset == Offset(1),
                 })
             };
-            let groups = [GroupId::POSITIONS, GroupId::METADATA, group];
+            let groups = [RaftGroupId::POSITIONS, RaftGroupId::METADATA, raft_group];
             for link in [Link::CUT, Link { delay: ms(200), ..Link::default() }] {
                 for other in (0..3).filter(|other| *other != lagging) {
                     nodes.cluster.set_links(nodes.machine(lagging), nodes.machine(other), link);
                 }
-                for group in groups {
-                    let result = is_current(group).await.map_err(|error| (error.kind(), error));
+                for raft_group in groups {
+                    let result = is_current(raft_group).await.map_err(|error| (error.kind(), error));
                     let is_safe = matches!(result, Ok(true) | Err((Kind::Retry | Kind::NotLeader, _)));
-                    assert!(is_safe, "node {lagging}, Raft group {group}: {result:?}");
+                    assert!(is_safe, "node {lagging}, Raft group {raft_group}: {result:?}");
                 }
             }
             nodes.cluster.heal_links();
             nodes.backend.sleep(ms(5_000)).await;
-            for group in groups {
-                assert_eq!(is_current(group).await, Ok(true), "node {lagging}, Raft group {group}");
+            for raft_group in groups {
+                assert_eq!(is_current(raft_group).await, Ok(true), "node {lagging}, Raft group {raft_group}");
             }
         }
     });

@@ -9,7 +9,7 @@ use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
-use flumen_model::{GroupId, NodeId, Result, ShardId};
+use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
 use flumen_peers::{Audience, Door, Identity, Links, Member, Roster, introduce, recognize};
 use flumen_replication::{Message, ReplicaId};
@@ -24,9 +24,9 @@ const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 struct Ears(Weak<Router<MemBackend>>);
 
 impl Audience for Ears {
-    fn hear(&self, _: GroupId, _: Message) {}
+    fn hear(&self, _: RaftGroupId, _: Message) {}
 
-    fn lost(&self, _: GroupId, _: ReplicaId, _: bool) {}
+    fn lost(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
 
     fn cut(&self, node: NodeId, shard: ShardId, has_left: bool) {
         self.0.upgrade().iter().for_each(|router| router.lose_node((node, shard), has_left));

@@ -136,9 +136,9 @@ fn two_replicas_on_one_node_are_one_disk_while_a_partition_moves_between_its_cor
         let refused = nodes.order(nodes.move_of("orders", &[copy.0, voter.0]).await).await;
         assert!(refused.unwrap_err().message.contains("name it first"));
         nodes.kill(copy.0 as usize - 1);
-        let Order::Move(group, _) = nodes.move_of("orders", &[]).await else { unreachable!() };
+        let Order::Move(raft_group, _) = nodes.move_of("orders", &[]).await else { unreachable!() };
         let to = vec![(voter, Some(ShardId(1 - shard.0))), (copy, Some(its))];
-        nodes.order(Order::Move(group, to)).await.unwrap();
+        nodes.order(Order::Move(raft_group, to)).await.unwrap();
         for _ in 0..100 {
             let answer: Option<ProduceResponse> =
                 nodes.ask_one(voter.0 as usize - 1, Api::Produce, 9, &produce("orders", 0, "one")).await;

@@ -12,7 +12,7 @@ use flumen_kafka::messages::{
 };
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::cluster::Order;
-use flumen_model::{GroupId, Offset, UnixMillis};
+use flumen_model::{Offset, RaftGroupId, UnixMillis};
 use flumen_wire::*;
 use std::rc::Rc;
 
@@ -60,9 +60,13 @@ impl Nodes {
 
     /// Commits the old log end as the queue's owner, which deletes the records below it.
     async fn commit_old_offset(&self) {
-        let group = self.partition_of("jobs").await.group;
-        let positions =
-            vec![Position { group, offset: Offset(OLD), leader_epoch: 0, metadata: String::new() }];
+        let raft_group = self.partition_of("jobs").await.group;
+        let positions = vec![Position {
+            group: raft_group,
+            offset: Offset(OLD),
+            leader_epoch: 0,
+            metadata: String::new(),
+        }];
         self.insist(&CommitPositionsRequest { subscription: "jobs".to_owned(), positions }).await.unwrap();
         self.backend.sleep(ms(2_000)).await;
     }
@@ -121,9 +125,9 @@ impl Nodes {
     }
 
     /// What a worker gets from the queue; it accepts everything.
-    async fn work_off(&self, group: GroupId) -> Vec<String> {
+    async fn work_off(&self, raft_group: RaftGroupId) -> Vec<String> {
         let take = TakeRequest {
-            groups: vec![group],
+            groups: vec![raft_group],
             worker: 1,
             records_max: 100,
             bytes_max: 1 << 16,
@@ -141,7 +145,10 @@ impl Nodes {
                 end: run.end,
                 verdict: Verdict::Accept,
             });
-            leader.ask(&SettleRequest { group, worker: 1, settlements: accepted.collect() }).await.unwrap();
+            leader
+                .ask(&SettleRequest { group: raft_group, worker: 1, settlements: accepted.collect() })
+                .await
+                .unwrap();
             taken = leader.ask(&take).await.unwrap();
         }
         values
@@ -208,9 +215,9 @@ fn readers_skip_nothing_after_the_only_replica_was_given_up_twice() {
         nodes.assert_nothing_is_skipped().await;
 
         nodes.carry_out(nodes.move_of("events", &[5]).await).await;
-        let group = nodes.partition_of("events").await.group;
-        let end =
-            nodes.insist(&DescribeRequest { groups: vec![group] }).await.unwrap().groups[0].high_watermark;
+        let raft_group = nodes.partition_of("events").await.group;
+        let end = nodes.insist(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups[0]
+            .high_watermark;
         nodes.lose_power(4);
         nodes.recover(&[5], true).await.unwrap();
         nodes.produce("events", 0, "third").await;

@@ -14,7 +14,7 @@ use flumen_kafka::messages::*;
 use flumen_kafka::{Api, codes};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{GroupId, UnixMillis};
+use flumen_model::{RaftGroupId, UnixMillis};
 use flumen_node::NodeConfig;
 use flumen_wire as wire;
 use std::rc::Rc;
@@ -171,7 +171,7 @@ impl Single {
         );
     }
 
-    async fn create(&self, topic: &str, settings: &[(&str, &str)]) -> GroupId {
+    async fn create(&self, topic: &str, settings: &[(&str, &str)]) -> RaftGroupId {
         let settings = settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
         self.client
             .ask(&wire::CreateTopicRequest { name: topic.to_owned(), partitions: 1, settings })
@@ -180,9 +180,12 @@ impl Single {
         self.client.groups(topic).await[0]
     }
 
-    async fn produce(&self, group: GroupId, timestamp: i64, bytes: usize) {
-        let request =
-            wire::ProduceRequest { group, acks: wire::Acks::Quorum, batch: batch_at(timestamp, bytes) };
+    async fn produce(&self, raft_group: RaftGroupId, timestamp: i64, bytes: usize) {
+        let request = wire::ProduceRequest {
+            group: raft_group,
+            acks: wire::Acks::Quorum,
+            batch: batch_at(timestamp, bytes),
+        };
         self.client.ask(&request).await.unwrap();
     }
 

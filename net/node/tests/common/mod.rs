@@ -11,7 +11,7 @@ use flumen_io::{IoBackend, Read, Stream};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::{FRAME_BYTES_MAX, Limits};
 use flumen_model::node::topic::TopicSettings;
-use flumen_model::{Error, GroupId, Offset, Result, ShardId, UnixMillis};
+use flumen_model::{Error, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_node::simulated::mains;
 use flumen_node::{Handle, Listening, Main, NodeConfig, Observer};
 use flumen_wire::*;
@@ -108,10 +108,10 @@ where
 pub fn fill(world: &MemWorld, records: u64) {
     run_one(world, 1, move |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let group = asker.create("orders", 1).await[0];
+        let raft_group = asker.create("orders", 1).await[0];
         let other = asker.create("other", 1).await[0];
         for number in 0..records {
-            asker.produce(group, &[&format!("order {number}.")]).await.unwrap();
+            asker.produce(raft_group, &[&format!("order {number}.")]).await.unwrap();
             asker.produce(other, &[&format!("other {number}.")]).await.unwrap();
         }
     });
@@ -217,28 +217,29 @@ impl<B: IoBackend> Asker<B> {
         decode_reply::<R>(&body)
     }
 
-    pub async fn produce(&self, group: GroupId, values: &[&str]) -> Result<Offset> {
-        let request = ProduceRequest { group, acks: Acks::Quorum, batch: batch(values) };
+    pub async fn produce(&self, raft_group: RaftGroupId, values: &[&str]) -> Result<Offset> {
+        let request = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(values) };
         Ok(self.ask(&request).await?.base_offset)
     }
 
-    pub async fn create(&self, name: &str, partitions: u32) -> Vec<GroupId> {
+    pub async fn create(&self, name: &str, partitions: u32) -> Vec<RaftGroupId> {
         let request = CreateTopicRequest { name: name.into(), partitions, settings: Vec::new() };
         self.ask(&request).await.unwrap();
         self.groups(name).await
     }
 
-    pub async fn groups(&self, name: &str) -> Vec<GroupId> {
+    pub async fn groups(&self, name: &str) -> Vec<RaftGroupId> {
         let topics = self.ask(&MetadataRequest { topics: vec![name.into()] }).await.unwrap().topics;
         topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| partition.group)).collect()
     }
 
     /// All values from an offset on.
-    pub async fn read_all(&self, group: GroupId, from: u64) -> Result<Vec<(u64, String)>> {
+    pub async fn read_all(&self, raft_group: RaftGroupId, from: u64) -> Result<Vec<(u64, String)>> {
         let mut values = Vec::new();
         let mut offset = Offset(from);
         loop {
-            let request = FetchRequest { group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
+            let request =
+                FetchRequest { group: raft_group, offset, bytes_max: 64 * 1024, wait_ms: 0, bytes_min: 0 };
             let reply = self.ask(&request).await?;
             if reply.batches.is_empty() {
                 return Ok(values);

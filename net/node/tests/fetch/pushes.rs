@@ -3,7 +3,7 @@
 use crate::common::{Asker, config, run_node};
 use bytes::BytesMut;
 use flumen_io::mem::MemWorld;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_wire::*;
 
 #[test]
@@ -16,16 +16,17 @@ fn a_subscription_with_credit_for_all_that_it_lacks_still_takes_turns_with_the_o
     config.limits.credit_bytes_max = 32 << 20;
     let client = |backend| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let groups: Vec<GroupId> = asker.create("orders", SUBSCRIPTIONS as u32).await;
+        let groups: Vec<RaftGroupId> = asker.create("orders", SUBSCRIPTIONS as u32).await;
         for _ in 0..EACH {
-            for group in &groups {
-                asker.produce(*group, &[&"x".repeat(BATCH)]).await.unwrap();
+            for raft_group in &groups {
+                asker.produce(*raft_group, &[&"x".repeat(BATCH)]).await.unwrap();
             }
         }
         let reader = Asker::connect(&backend, 0).await;
         let mut requests = BytesMut::new();
-        for (handle, &group) in (0..).zip(&groups) {
-            let request = SubscribeRequest { group, handle, offset: Offset(0), credit_bytes: 32 << 20 };
+        for (handle, &raft_group) in (0..).zip(&groups) {
+            let request =
+                SubscribeRequest { group: raft_group, handle, offset: Offset(0), credit_bytes: 32 << 20 };
             encode_request(handle, &request, &mut requests).unwrap();
         }
         reader.send(requests.freeze()).await;

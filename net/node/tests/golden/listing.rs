@@ -8,7 +8,7 @@ use flumen_io::IoBackend;
 use flumen_model::batch::{BatchView, Batches};
 use flumen_model::node::limits::BATCH_BYTES_HARD_MAX;
 use flumen_model::records::{Record, open};
-use flumen_model::{GroupId, Offset, ShardId};
+use flumen_model::{Offset, RaftGroupId, ShardId};
 use flumen_node::check::Report;
 use flumen_wire::*;
 use std::collections::BTreeMap;
@@ -122,7 +122,7 @@ impl<B: IoBackend> Reader<B> {
         listed
     }
 
-    async fn positions(&self, names: &BTreeMap<GroupId, String>) -> Vec<String> {
+    async fn positions(&self, names: &BTreeMap<RaftGroupId, String>) -> Vec<String> {
         let mut lines = Vec::new();
         for name in self.control.ask(&ListSubscriptionsRequest {}).await.unwrap().names {
             lines.push(format!("subscription {name}"));
@@ -190,12 +190,16 @@ fn sum(bytes: Option<&[u8]>) -> String {
 }
 
 /// The answer when an idempotent batch is sent once more, as a client does that saw no ack.
-async fn repeat<B: IoBackend>(owner: &Asker<B>, group: GroupId, batch: &BatchView<'_>) -> Option<String> {
+async fn repeat<B: IoBackend>(
+    owner: &Asker<B>,
+    raft_group: RaftGroupId,
+    batch: &BatchView<'_>,
+) -> Option<String> {
     let producer = batch.producer_id()?;
     let mut bytes = BytesMut::from(batch.bytes());
     // As it was before it was given its place; the checksum does not cover that.
     flumen_model::batch::assign(&mut bytes, Offset(0), 0);
-    let again = ProduceRequest { group, acks: Acks::Quorum, batch: bytes.freeze() };
+    let again = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: bytes.freeze() };
     let answer = match owner.ask(&again).await {
         Ok(reply) => reply.base_offset.to_string(),
         Err(error) => format!("{:?}", error.code),
@@ -227,10 +231,10 @@ pub fn check_text(report: &Report, data: &Path) -> String {
     let mut out =
         format!("check: {} shards, {} topics, {} torn\n", report.shards, report.topics, report.torn);
     for one in &report.partitions {
-        let (topic, number, group) = (&one.topic, one.partition, one.group);
+        let (topic, number, raft_group) = (&one.topic, one.partition, one.raft_group);
         write!(
             out,
-            "  {topic}/{number} group {group} shard {} from {} to {}",
+            "  {topic}/{number} group {raft_group} shard {} from {} to {}",
             one.shard, one.log_start, one.end
         )
         .unwrap();

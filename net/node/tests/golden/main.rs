@@ -24,7 +24,7 @@ mod making;
 
 use common::*;
 use flumen_io::mem::MemWorld;
-use flumen_model::{Code, GroupId, Offset};
+use flumen_model::{Code, Offset, RaftGroupId};
 use flumen_wire::*;
 use ground::{checked, serve};
 use listing::{Listing, Reader, check_text};
@@ -118,16 +118,17 @@ async fn go_on(backend: MemHost, native: SocketAddr) {
             reader.control.ask(&DeleteTopicRequest { name: topic.name }).await.unwrap();
         }
     }
-    let group = reader.control.create("after", 1).await[0];
-    let position = Position { group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
+    let raft_group = reader.control.create("after", 1).await[0];
+    let position =
+        Position { group: raft_group, offset: Offset(0), leader_epoch: 0, metadata: "after".into() };
     let commit = CommitPositionsRequest { subscription: "after".into(), positions: vec![position] };
     reader.control.ask(&commit).await.unwrap();
 }
 
 /// Appends where that may be; a damaged partition says that it is.
-async fn write_on(owner: &Asker<MemHost>, group: GroupId) {
-    let state = owner.ask(&DescribeRequest { groups: vec![group] }).await.unwrap().groups.remove(0);
-    let written = owner.produce(group, &["one more", "and another"]).await;
+async fn write_on(owner: &Asker<MemHost>, raft_group: RaftGroupId) {
+    let state = owner.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap().groups.remove(0);
+    let written = owner.produce(raft_group, &["one more", "and another"]).await;
     match state.state {
         GroupState::Healthy => assert_eq!(written, Ok(state.high_watermark)),
         _ => assert_eq!(written.unwrap_err().code, Code::Corrupt),

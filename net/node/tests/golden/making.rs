@@ -11,7 +11,7 @@ use flumen_io::IoBackend;
 use flumen_io::mem::{MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, Limits};
-use flumen_model::{GroupId, Offset, PartitionNumber, ProducerId, UnixMillis};
+use flumen_model::{Offset, PartitionNumber, ProducerId, RaftGroupId, UnixMillis};
 use flumen_node::simulated::accept_loss;
 use flumen_wire::*;
 use std::future::Future;
@@ -94,9 +94,9 @@ impl Writer {
         self.reader.control.ask(&InitProducerRequest {}).await.unwrap().producer_id
     }
 
-    async fn commit(&self, subscription: &str, positions: &[(GroupId, u64, &str)]) {
-        let position = |(group, offset, metadata): &(GroupId, u64, &str)| Position {
-            group: *group,
+    async fn commit(&self, subscription: &str, positions: &[(RaftGroupId, u64, &str)]) {
+        let position = |(raft_group, offset, metadata): &(RaftGroupId, u64, &str)| Position {
+            group: *raft_group,
             offset: Offset(*offset),
             leader_epoch: 1,
             metadata: metadata.to_string(),
@@ -262,7 +262,7 @@ async fn busy(mut writer: Writer) {
     writer.create("quiet", 1, &[FOR_EVER]).await;
     writer.create("memory", 1, &[FOR_EVER, ("durability", "quorum-memory")]).await;
     let producer = writer.producer().await;
-    let group = writer.home("quiet", 0).await.group;
+    let raft_group = writer.home("quiet", 0).await.group;
     for number in 0.. {
         writer.produce("busy", 0, bulky(number, 40_000)).await;
         let sequence = Some((producer, 0, number as i32 * 3));
@@ -270,7 +270,7 @@ async fn busy(mut writer: Writer) {
         writer.produce("memory", 0, rich(Compression::None, number, 1, None)).await;
         if number % 3 == 0 {
             writer.produce("quiet", 0, rich(Compression::None, number, 2, None)).await;
-            writer.commit("reader", &[(group, number / 3, "on its way")]).await;
+            writer.commit("reader", &[(raft_group, number / 3, "on its way")]).await;
         }
     }
 }
@@ -284,8 +284,8 @@ fn turned() -> MemWorld {
         let producer = writer.producer().await;
         writer.produce("kept", 0, rich(Compression::Gzip, 0, 8, Some((producer, 0, 0)))).await;
         writer.produce("kept", 1, rich(Compression::None, 50, 8, None)).await;
-        let group = writer.home("kept", 0).await.group;
-        writer.commit("reader", &[(group, 5, "before the turn")]).await;
+        let raft_group = writer.home("kept", 0).await.group;
+        writer.commit("reader", &[(raft_group, 5, "before the turn")]).await;
         turn_journal(&writer).await;
         writer.produce("kept", 0, rich(Compression::Gzip, 8, 2, Some((producer, 0, 8)))).await;
         writer.backend.sleep(20 * SECOND).await;

@@ -29,10 +29,13 @@ async fn peak_of_pipeline(backend: &MemHost, count: usize, frame: &Bytes) -> isi
 }
 
 /// Fills a partition with batches of 60 KB, so that its start is no longer in the cache.
-async fn fill_beyond_cache(backend: &MemHost, group: GroupId) {
+async fn fill_beyond_cache(backend: &MemHost, raft_group: RaftGroupId) {
     let client = Asker::connect(backend, 0).await;
     for _ in 0..40 {
-        client.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(60_000) }).await.unwrap();
+        client
+            .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+            .await
+            .unwrap();
     }
     // The simulated disk is in memory too: let the segment flusher finish.
     backend.sleep(3 * SECOND).await;
@@ -60,8 +63,12 @@ fn metadata_describes_a_repeated_topic_once() {
 fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
     attack_with(with_long_pipelines(), 41, |backend, _| async move {
         let client = Asker::connect(&backend, 0).await;
-        let position =
-            |group| Position { group, offset: Offset(0), leader_epoch: 0, metadata: "m".repeat(1_000) };
+        let position = |raft_group| Position {
+            group: raft_group,
+            offset: Offset(0),
+            leader_epoch: 0,
+            metadata: "m".repeat(1_000),
+        };
         let positions = client.create("wide", 30).await.into_iter().map(position).collect();
         client.ask(&CommitPositionsRequest { subscription: "s".into(), positions }).await.unwrap();
         let frame = request(0, &FetchPositionsRequest { subscription: "s".into() });
@@ -72,10 +79,12 @@ fn a_pipeline_of_requests_for_committed_offsets_builds_few_replies_at_once() {
 
 #[test]
 fn a_pipeline_of_one_byte_fetches_reads_few_batches_at_once() {
-    attack_with(with_long_pipelines(), 42, |backend, group| async move {
-        fill_beyond_cache(&backend, group).await;
-        let frame =
-            request(0, &FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 });
+    attack_with(with_long_pipelines(), 42, |backend, raft_group| async move {
+        fill_beyond_cache(&backend, raft_group).await;
+        let frame = request(
+            0,
+            &FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 },
+        );
         let peak = peak_of_pipeline(&backend, 300, &frame).await;
         assert!(peak < 6 << 20, "{peak} bytes");
 
@@ -91,8 +100,9 @@ fn a_pipeline_of_one_byte_fetches_reads_few_batches_at_once() {
 
 #[test]
 fn long_polls_that_queue_on_one_connection_do_not_add_up_their_waits() {
-    attack(43, |backend, group| async move {
-        let fetch = FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 2_000, bytes_min: 1 };
+    attack(43, |backend, raft_group| async move {
+        let fetch =
+            FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 2_000, bytes_min: 1 };
         let began = backend.now();
         peak_of_pipeline(&backend, 30, &request(0, &fetch)).await;
         assert!(backend.now().since(began) < 3 * SECOND);
@@ -119,10 +129,11 @@ fn large_requests_that_wait_are_not_all_read() {
 
 #[test]
 fn subscriptions_with_one_byte_of_credit_read_few_batches_at_once() {
-    attack_with(with_long_pipelines(), 45, |backend, group| async move {
-        fill_beyond_cache(&backend, group).await;
-        let subscribe =
-            |handle| request(0, &SubscribeRequest { group, handle, offset: Offset(0), credit_bytes: 1 });
+    attack_with(with_long_pipelines(), 45, |backend, raft_group| async move {
+        fill_beyond_cache(&backend, raft_group).await;
+        let subscribe = |handle| {
+            request(0, &SubscribeRequest { group: raft_group, handle, offset: Offset(0), credit_bytes: 1 })
+        };
         let frames: Vec<Bytes> = (0..300).map(subscribe).collect();
         let (raw, before) = (Raw::greeted(&backend, 0).await, live::live_bytes());
         raw.send(frames.concat()).await.unwrap();
@@ -134,8 +145,9 @@ fn subscriptions_with_one_byte_of_credit_read_few_batches_at_once() {
 
 #[test]
 fn producers_that_go_silent_within_a_frame_delay_no_other() {
-    attack(46, |backend, group| async move {
-        let frame = request(0, &ProduceRequest { group, acks: Acks::Quorum, batch: filler(1_000_000) });
+    attack(46, |backend, raft_group| async move {
+        let frame =
+            request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(1_000_000) });
         let mut silent = Vec::new();
         for _ in 0..55 {
             silent.push(Raw::greeted(&backend, 0).await);
@@ -143,7 +155,10 @@ fn producers_that_go_silent_within_a_frame_delay_no_other() {
         }
         backend.sleep(SECOND).await;
         let (client, began) = (Asker::connect(&backend, 0).await, backend.now());
-        client.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(500_000) }).await.unwrap();
+        client
+            .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(500_000) })
+            .await
+            .unwrap();
         assert!(backend.now().since(began) < SECOND);
     });
 }

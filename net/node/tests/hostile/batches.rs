@@ -15,7 +15,7 @@ fn lying(at: usize, bytes: &[u8], good_crc: bool) -> Bytes {
 
 #[test]
 fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
-    attack(6, |backend, group| async move {
+    attack(6, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         let honest = batch(&["one", "two", "three"]);
         let longer = (honest.len() as i32 - 12 + 1).to_be_bytes();
@@ -51,7 +51,8 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
         ];
         for (number, (batch, code)) in cases.into_iter().enumerate() {
             for acks in [Acks::Quorum, Acks::Leader] {
-                let refused = asker.ask(&ProduceRequest { group, acks, batch: batch.clone() }).await;
+                let refused =
+                    asker.ask(&ProduceRequest { group: raft_group, acks, batch: batch.clone() }).await;
                 let error = refused.expect_err(&format!("case {number} is a lie"));
                 assert!(
                     error.code == code || (code == Code::InvalidBatch && error.code == Code::Unsupported),
@@ -66,17 +67,21 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
         both[57..61].copy_from_slice(&1_000_001_i32.to_be_bytes());
         let crc = crc32c::crc32c(&both[21..]);
         both[17..21].copy_from_slice(&crc.to_be_bytes());
-        let error = asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: both.into() }).await;
+        let error =
+            asker.ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: both.into() }).await;
         assert_eq!(error.unwrap_err().code, Code::InvalidBatch, "a million records in a few bytes");
         let mut builder = BatchBuilder::new(2 << 20, Compression::None).unwrap();
         let value = vec![0; config(1).limits.batch_bytes_max];
         builder.append(UnixMillis(1), None, Some(&value), &[]).unwrap();
         let big = builder.finish();
-        let error = asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: big }).await.unwrap_err();
+        let error = asker
+            .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: big })
+            .await
+            .unwrap_err();
         assert_eq!(error.code, Code::BatchTooLarge);
         assert!(error.message.contains("max.message.bytes"), "{error}");
-        assert_eq!(asker.read_all(group, 0).await.unwrap(), []);
-        assert_eq!(asker.produce(group, &["honest"]).await, Ok(Offset(0)));
+        assert_eq!(asker.read_all(raft_group, 0).await.unwrap(), []);
+        assert_eq!(asker.produce(raft_group, &["honest"]).await, Ok(Offset(0)));
     });
 }
 
@@ -84,26 +89,38 @@ fn a_batch_that_lies_is_refused_with_its_reason_and_nothing_of_it_is_stored() {
 fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
     attack(8, |backend, _| async move {
         let asker = Asker::connect(&backend, 0).await;
-        for group in [0, 1, 2, 15, 9_999, u64::MAX].map(GroupId) {
+        for raft_group in [0, 1, 2, 15, 9_999, u64::MAX].map(RaftGroupId) {
             let refused = [
-                asker.produce(group, &["mine"]).await.map(|_| ()),
+                asker.produce(raft_group, &["mine"]).await.map(|_| ()),
                 asker
-                    .ask(&FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 })
+                    .ask(&FetchRequest {
+                        group: raft_group,
+                        offset: Offset(0),
+                        bytes_max: 1,
+                        wait_ms: 0,
+                        bytes_min: 0,
+                    })
                     .await
                     .map(|_| ()),
                 asker
-                    .ask(&SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 })
+                    .ask(&SubscribeRequest {
+                        group: raft_group,
+                        handle: 1,
+                        offset: Offset(0),
+                        credit_bytes: 1,
+                    })
                     .await
                     .map(|_| ()),
-                asker.ask(&TrimRequest { group, before_offset: Offset(0) }).await.map(|_| ()),
-                asker.ask(&ListOffsetsRequest { group, of: OffsetOf::Latest }).await.map(|_| ()),
+                asker.ask(&TrimRequest { group: raft_group, before_offset: Offset(0) }).await.map(|_| ()),
+                asker.ask(&ListOffsetsRequest { group: raft_group, of: OffsetOf::Latest }).await.map(|_| ()),
             ];
             for error in refused.into_iter().map(Result::unwrap_err) {
                 assert_eq!(error.code, Code::UnknownTopic, "{error}");
             }
-            let described = asker.ask(&DescribeRequest { groups: vec![group] }).await.unwrap();
+            let described = asker.ask(&DescribeRequest { groups: vec![raft_group] }).await.unwrap();
             assert_eq!(described.groups[0].error, Some(Code::UnknownTopic));
-            let position = Position { group, offset: Offset(1), leader_epoch: 0, metadata: String::new() };
+            let position =
+                Position { group: raft_group, offset: Offset(1), leader_epoch: 0, metadata: String::new() };
             let commit = CommitPositionsRequest { subscription: "s".into(), positions: vec![position] };
             assert_eq!(asker.ask(&commit).await.unwrap_err().code, Code::UnknownTopic);
         }
@@ -123,11 +140,11 @@ fn groups_that_are_nobodys_or_the_nodes_own_are_refused_to_everybody() {
 
 #[test]
 fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
-    attack(9, |backend, group| async move {
+    attack(9, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
-        asker.produce(group, &["a"]).await.unwrap();
+        asker.produce(raft_group, &["a"]).await.unwrap();
         let subscribe = |handle, offset, credit_bytes| SubscribeRequest {
-            group,
+            group: raft_group,
             handle,
             offset: Offset(offset),
             credit_bytes,
@@ -150,7 +167,7 @@ fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
             asker.send(request(0, &CreditRequest { handle: 4_000_000, credit_bytes: u32::MAX })).await;
         }
         asker.ask(&PingRequest {}).await.unwrap();
-        asker.produce(group, &["b"]).await.unwrap();
+        asker.produce(raft_group, &["b"]).await.unwrap();
         assert_eq!(asker.take_pushes().await.len(), 1, "one subscription has credit");
         asker.ask(&UnsubscribeRequest { handle: 99 }).await.unwrap();
     });
@@ -158,12 +175,12 @@ fn subscriptions_that_make_no_sense_are_refused_and_credit_never_overflows() {
 
 #[test]
 fn fetches_at_the_edges_are_answered_within_their_bounds() {
-    attack(10, |backend, group| async move {
+    attack(10, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
-        asker.produce(group, &["a"]).await.unwrap();
-        asker.produce(group, &["b"]).await.unwrap();
+        asker.produce(raft_group, &["a"]).await.unwrap();
+        asker.produce(raft_group, &["b"]).await.unwrap();
         let fetch = |offset, bytes_max, wait_ms, bytes_min| FetchRequest {
-            group,
+            group: raft_group,
             offset: Offset(offset),
             bytes_max,
             wait_ms,

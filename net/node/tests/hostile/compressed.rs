@@ -57,8 +57,9 @@ fn bomb(mebibytes: usize) -> Vec<u8> {
     [frame(&record_prefix(mebibytes << 20)), frame(&vec![0; 1 << 20]).repeat(mebibytes), frame(&[0])].concat()
 }
 
-async fn native(client: &Asker, group: GroupId, batch: &Bytes) -> Result<u64, Code> {
-    let reply = client.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: batch.clone() }).await;
+async fn native(client: &Asker, raft_group: RaftGroupId, batch: &Bytes) -> Result<u64, Code> {
+    let reply =
+        client.ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch.clone() }).await;
     reply.map(|reply| reply.base_offset.0).map_err(|error| error.code)
 }
 
@@ -70,22 +71,28 @@ async fn kafka(client: &KafkaClient, batch: &Bytes) -> i16 {
 
 #[test]
 fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
-    attack_with(with_kafka(), 30, |backend, group| async move {
+    attack_with(with_kafka(), 30, |backend, raft_group| async move {
         let (client, kafka_client) =
             (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         for (index, codec) in CODECS.into_iter().enumerate() {
             let payload = payload(codec, 1_000);
             for broken in [wrap(codec, 1, b"not compressed at all"), wrap(codec, 2_000_000_000, &payload)] {
-                assert_eq!(native(&client, group, &broken).await, Err(Code::InvalidBatch), "{codec:?}");
+                assert_eq!(native(&client, raft_group, &broken).await, Err(Code::InvalidBatch), "{codec:?}");
                 assert_eq!(kafka(&kafka_client, &broken).await, codes::INVALID_RECORD, "{codec:?}");
-                client.send(request(0, &ProduceRequest { group, acks: Acks::None, batch: broken })).await;
+                client
+                    .send(request(0, &ProduceRequest { group: raft_group, acks: Acks::None, batch: broken }))
+                    .await;
             }
             let valid = wrap(codec, 1, &payload);
             let mut corrupted = valid.to_vec();
             corrupted[BATCH_HEADER_BYTES] ^= 1;
-            let result = native(&client, group, &corrupted.into()).await;
+            let result = native(&client, raft_group, &corrupted.into()).await;
             assert_eq!(result, Err(Code::BatchChecksum), "corruption in transit can be retried");
-            assert_eq!(native(&client, group, &valid).await, Ok(2 * index as u64), "nothing else was stored");
+            assert_eq!(
+                native(&client, raft_group, &valid).await,
+                Ok(2 * index as u64),
+                "nothing else was stored"
+            );
             assert_eq!(kafka(&kafka_client, &valid).await, codes::NONE);
         }
     });
@@ -93,7 +100,7 @@ fn a_broken_payload_or_a_false_count_is_refused_on_both_protocols() {
 
 #[test]
 fn transactional_and_control_batches_are_refused_on_both_protocols() {
-    attack_with(with_kafka(), 31, |backend, group| async move {
+    attack_with(with_kafka(), 31, |backend, raft_group| async move {
         let (client, kafka_client) =
             (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let mut builder = BatchBuilder::new(1_000, Compression::None).unwrap();
@@ -104,18 +111,18 @@ fn transactional_and_control_batches_are_refused_on_both_protocols() {
             let mut marked = plain.to_vec();
             marked[22] |= bits;
             let batch = with_checksum(marked);
-            assert_eq!(native(&client, group, &batch).await, Err(Code::InvalidBatch), "{bits:#x}");
+            assert_eq!(native(&client, raft_group, &batch).await, Err(Code::InvalidBatch), "{bits:#x}");
             assert_eq!(kafka(&kafka_client, &batch).await, codes::INVALID_RECORD, "{bits:#x}");
-            client.send(request(0, &ProduceRequest { group, acks: Acks::None, batch })).await;
+            client.send(request(0, &ProduceRequest { group: raft_group, acks: Acks::None, batch })).await;
         }
-        assert_eq!(client.read_all(group, 0).await.unwrap(), []);
-        assert_eq!(native(&client, group, &plain).await, Ok(0));
+        assert_eq!(client.read_all(raft_group, 0).await.unwrap(), []);
+        assert_eq!(native(&client, raft_group, &plain).await, Ok(0));
     });
 }
 
 #[test]
 fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
-    attack_with(with_kafka(), 32, |backend, group| async move {
+    attack_with(with_kafka(), 32, |backend, raft_group| async move {
         let (client, kafka_client) =
             (Asker::connect(&backend, 0).await, KafkaClient::connect(&backend).await);
         let set = async |value: &str| {
@@ -124,28 +131,29 @@ fn the_topic_setting_turns_validation_off_and_what_was_stored_stays_readable() {
         };
         let broken = wrap(Compression::Gzip, 1_000_000, b"not gzip");
         set("false").await;
-        assert_eq!(native(&client, group, &broken).await, Ok(0));
+        assert_eq!(native(&client, raft_group, &broken).await, Ok(0));
         assert_eq!(kafka(&kafka_client, &broken).await, codes::NONE);
         let other = client.groups("witness").await[0];
         assert_eq!(native(&client, other, &broken).await, Err(Code::InvalidBatch));
         set("").await;
-        assert_eq!(native(&client, group, &broken).await, Err(Code::InvalidBatch));
-        assert_eq!(client.produce(group, &["after"]).await, Ok(Offset(2_000_000)));
-        let fetch = FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
+        assert_eq!(native(&client, raft_group, &broken).await, Err(Code::InvalidBatch));
+        assert_eq!(client.produce(raft_group, &["after"]).await, Ok(Offset(2_000_000)));
+        let fetch =
+            FetchRequest { group: raft_group, offset: Offset(0), bytes_max: 1, wait_ms: 0, bytes_min: 0 };
         assert_eq!(client.ask(&fetch).await.unwrap().batches[16..], broken[16..]);
     });
 }
 
 #[test]
 fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
-    attack(33, |backend, group| async move {
+    attack(33, |backend, raft_group| async move {
         let has_bit = async || {
             let (superblock, _) = Superblock::read(&backend, &config(1).data).await.unwrap().unwrap();
             superblock.has(Feature::CompressionValidation)
         };
         let client = Asker::connect(&backend, 0).await;
         let valid = wrap(Compression::Lz4, 1, &payload(Compression::Lz4, 1_000));
-        assert_eq!(native(&client, group, &valid).await, Ok(0));
+        assert_eq!(native(&client, raft_group, &valid).await, Ok(0));
         assert!(!has_bit().await);
         let settings = vec![(SETTING.into(), "false".into())];
         client.ask(&CreateTopicRequest { name: "trusted".into(), partitions: 1, settings }).await.unwrap();
@@ -155,7 +163,7 @@ fn the_directory_gets_the_feature_bit_only_when_a_topic_names_the_setting() {
 
 #[test]
 fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
-    attack(34, |backend, group| async move {
+    attack(34, |backend, raft_group| async move {
         let client = Asker::connect(&backend, 0).await;
         // Takes several time slices, so it has to get past the bombs.
         let ordinary = wrap(Compression::Zstd, 1, &payload(Compression::Zstd, 2 << 20));
@@ -164,14 +172,14 @@ fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
         for count in [1, 2] {
             let sender = Raw::greeted(&backend, 0).await;
             let batches = [wrap(Compression::Zstd, count, &bomb), batch(&["behind"])];
-            let frames =
-                batches.map(|batch| request(0, &ProduceRequest { group, acks: Acks::Quorum, batch }));
+            let frames = batches
+                .map(|batch| request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch }));
             senders.push((sender, frames.concat(), count == 1));
         }
         for (sender, frames, _) in &senders {
             sender.send(frames.clone()).await.unwrap();
         }
-        assert_eq!(native(&client, group, &ordinary).await, Ok(0), "it overtakes all bombs");
+        assert_eq!(native(&client, raft_group, &ordinary).await, Ok(0), "it overtakes all bombs");
         for (sender, _, is_valid) in senders {
             let reply = async || decode_reply::<ProduceRequest>(&sender.frame().await.unwrap().unwrap().body);
             let (first, second) = (reply().await, reply().await.unwrap());
@@ -185,13 +193,13 @@ fn bombs_delay_only_their_own_connections_and_keep_their_place_in_them() {
 fn many_large_batches_at_once_are_validated_in_the_memory_of_a_few() {
     let mut config = config(1);
     config.limits.uncommitted_bytes_per_group_max = 16 << 20;
-    attack_with(config, 35, |backend, group| async move {
+    attack_with(config, 35, |backend, raft_group| async move {
         // One raw snappy block, which is decoded as a whole: a literal up to the value's first byte, then copies of 64 bytes.
         let literal = [record_prefix(3 << 20), vec![0]].concat();
         let header = [unsigned_varint(literal.len() + (3 << 20)), vec![(literal.len() as u8 - 1) << 2]];
         let block = [header.concat(), literal, [0xfe, 1, 0].repeat(3 << 14)].concat();
         let batch = wrap(Compression::Snappy, 1, &block);
-        let frame = request(0, &ProduceRequest { group, acks: Acks::Quorum, batch });
+        let frame = request(0, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch });
         let mut senders = Vec::new();
         for _ in 0..20 {
             senders.push(Raw::greeted(&backend, 0).await);

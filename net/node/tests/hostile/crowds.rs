@@ -4,14 +4,23 @@ use super::*;
 
 #[test]
 fn thousands_of_requests_without_reading_are_not_read_and_the_stalled_connection_ends() {
-    attack(11, |backend, group| async move {
+    attack(11, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         for _ in 0..20 {
-            asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(60_000) }).await.unwrap();
+            asker
+                .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+                .await
+                .unwrap();
         }
         let fetch = request(
             1,
-            &FetchRequest { group, offset: Offset(0), bytes_max: 1 << 20, wait_ms: 0, bytes_min: 0 },
+            &FetchRequest {
+                group: raft_group,
+                offset: Offset(0),
+                bytes_max: 1 << 20,
+                wait_ms: 0,
+                bytes_min: 0,
+            },
         );
         let flood = Bytes::from(fetch.repeat(10_000));
         let before = live::live_bytes();
@@ -25,8 +34,13 @@ fn thousands_of_requests_without_reading_are_not_read_and_the_stalled_connection
 
         let stalled = Raw::greeted(&backend, 0).await;
         for number in 0..32 {
-            let fetch =
-                FetchRequest { group, offset: Offset(0), bytes_max: 1 << 20, wait_ms: 0, bytes_min: 0 };
+            let fetch = FetchRequest {
+                group: raft_group,
+                offset: Offset(0),
+                bytes_max: 1 << 20,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
             stalled.send(request(number, &fetch)).await.unwrap();
         }
         // Others are served meanwhile.
@@ -42,19 +56,28 @@ fn thousands_of_requests_without_reading_are_not_read_and_the_stalled_connection
 
 #[test]
 fn replies_that_wait_behind_a_long_fetch_are_bounded_too() {
-    attack(12, |backend, group| async move {
+    attack(12, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         for _ in 0..60 {
-            asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(60_000) }).await.unwrap();
+            asker
+                .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+                .await
+                .unwrap();
         }
         let end = Offset(60);
         let raw = Raw::greeted(&backend, 0).await;
         let before = live::live_bytes();
-        let waiting = FetchRequest { group, offset: end, bytes_max: 1, wait_ms: 10_000, bytes_min: 1 };
+        let waiting =
+            FetchRequest { group: raft_group, offset: end, bytes_max: 1, wait_ms: 10_000, bytes_min: 1 };
         raw.send(request(1, &waiting)).await.unwrap();
         for number in 0..31 {
-            let cold =
-                FetchRequest { group, offset: Offset(number), bytes_max: 1 << 20, wait_ms: 0, bytes_min: 0 };
+            let cold = FetchRequest {
+                group: raft_group,
+                offset: Offset(number),
+                bytes_max: 1 << 20,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
             raw.send(request(2 + number as u32, &cold)).await.unwrap();
         }
         backend.sleep(5 * SECOND).await;
@@ -69,13 +92,18 @@ fn replies_that_wait_behind_a_long_fetch_are_bounded_too() {
 
 #[test]
 fn a_client_that_leaves_takes_its_waiting_fetches_along() {
-    attack(13, |backend, group| async move {
+    attack(13, |backend, raft_group| async move {
         let before = live::live_bytes();
         for _ in 0..50 {
             let raw = Raw::greeted(&backend, 0).await;
             for number in 0..31 {
-                let waiting =
-                    FetchRequest { group, offset: Offset(0), bytes_max: 1, wait_ms: 60_000, bytes_min: 1 };
+                let waiting = FetchRequest {
+                    group: raft_group,
+                    offset: Offset(0),
+                    bytes_max: 1,
+                    wait_ms: 60_000,
+                    bytes_min: 1,
+                };
                 raw.send(request(number, &waiting)).await.unwrap();
             }
         }
@@ -87,17 +115,20 @@ fn a_client_that_leaves_takes_its_waiting_fetches_along() {
 
 #[test]
 fn cold_subscriptions_of_one_connection_are_read_only_as_fast_as_it_takes_them() {
-    attack(14, |backend, group| async move {
+    attack(14, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         for _ in 0..100 {
-            asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(60_000) }).await.unwrap();
+            asker
+                .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+                .await
+                .unwrap();
         }
         let before = live::live_bytes();
         let raw = Raw::greeted(&backend, 0).await;
         for handle in 0..16 {
             raw.send(request(
                 handle,
-                &SubscribeRequest { group, handle, offset: Offset(0), credit_bytes: 1 << 20 },
+                &SubscribeRequest { group: raft_group, handle, offset: Offset(0), credit_bytes: 1 << 20 },
             ))
             .await
             .unwrap();
@@ -118,24 +149,26 @@ fn cold_subscriptions_of_one_connection_are_read_only_as_fast_as_it_takes_them()
 
 #[test]
 fn a_subscriber_that_never_reads_holds_up_itself_alone() {
-    attack(15, |backend, group| async move {
+    attack(15, |backend, raft_group| async move {
         let mute = Raw::greeted(&backend, 0).await;
         mute.send(request(
             1,
-            &SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: u32::MAX },
+            &SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: u32::MAX },
         ))
         .await
         .unwrap();
         let poor = Asker::connect(&backend, 0).await;
-        poor.ask(&SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: 1 }).await.unwrap();
+        poor.ask(&SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: 1 })
+            .await
+            .unwrap();
         let (reader, producer) = (Asker::connect(&backend, 0).await, Asker::connect(&backend, 0).await);
         reader
-            .ask(&SubscribeRequest { group, handle: 5, offset: Offset(0), credit_bytes: 1 << 20 })
+            .ask(&SubscribeRequest { group: raft_group, handle: 5, offset: Offset(0), credit_bytes: 1 << 20 })
             .await
             .unwrap();
         let before = live::live_bytes();
         for number in 0..200_u64 {
-            let request = ProduceRequest { group, acks: Acks::Quorum, batch: filler(20_000) };
+            let request = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(20_000) };
             assert_eq!(producer.ask(&request).await.unwrap().base_offset, Offset(number));
             let pushed = reader.take_pushes().await;
             let bytes: usize = pushed.iter().map(|(_, body)| body.len() - 24).sum();
@@ -157,17 +190,18 @@ fn request_credit(handle: u32, bytes: usize) -> Bytes {
 
 #[test]
 fn a_client_that_closes_its_half_is_let_go_and_what_it_sent_whole_is_stored() {
-    attack(16, |backend, group| async move {
+    attack(16, |backend, raft_group| async move {
         let before = live::live_bytes();
         for _ in 0..20 {
             let raw = Raw::greeted(&backend, 0).await;
-            let produce = ProduceRequest { group, acks: Acks::None, batch: batch(&["last words"]) };
+            let produce =
+                ProduceRequest { group: raft_group, acks: Acks::None, batch: batch(&["last words"]) };
             raw.send(request(1, &produce)).await.unwrap();
             raw.stream.shutdown(Shutdown::Write).unwrap();
             assert!(raw.is_gone(SECOND).await);
         }
         let asker = Asker::connect(&backend, 0).await;
-        assert_eq!(asker.read_all(group, 0).await.unwrap().len(), 20);
+        assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len(), 20);
         drop(asker);
         settles(&backend, before, 256 * 1024).await;
     });
@@ -175,17 +209,25 @@ fn a_client_that_closes_its_half_is_let_go_and_what_it_sent_whole_is_stored() {
 
 #[test]
 fn a_client_that_closes_its_half_and_takes_nothing_is_closed_too() {
-    attack(19, |backend, group| async move {
+    attack(19, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
         for _ in 0..20 {
-            asker.ask(&ProduceRequest { group, acks: Acks::Quorum, batch: filler(60_000) }).await.unwrap();
+            asker
+                .ask(&ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(60_000) })
+                .await
+                .unwrap();
         }
         let mut raws = Vec::new();
         // Nearly all connections that there are; each holds on to its end.
         for number in 0..config(1).limits.connections_max - 4 {
             let raw = Raw::greeted(&backend, 0).await;
-            let fetch =
-                FetchRequest { group, offset: Offset(0), bytes_max: 1 << 20, wait_ms: 0, bytes_min: 0 };
+            let fetch = FetchRequest {
+                group: raft_group,
+                offset: Offset(0),
+                bytes_max: 1 << 20,
+                wait_ms: 0,
+                bytes_min: 0,
+            };
             raw.send(request(1, &fetch)).await.unwrap();
             backend.sleep(SECOND / 10).await;
             match number % 2 {
@@ -204,9 +246,10 @@ fn a_client_that_closes_its_half_and_takes_nothing_is_closed_too() {
 
 #[test]
 fn a_reset_in_the_middle_of_a_produce_stores_nothing_of_it() {
-    attack(17, |backend, group| async move {
+    attack(17, |backend, raft_group| async move {
         let asker = Asker::connect(&backend, 0).await;
-        let produce = request(1, &ProduceRequest { group, acks: Acks::Quorum, batch: filler(50_000) });
+        let produce =
+            request(1, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: filler(50_000) });
         for cut in [17, 33, 1000, produce.len() - 1] {
             let raw = Raw::greeted(&backend, 0).await;
             raw.send(request(1, &PingRequest {})).await.unwrap();
@@ -216,7 +259,7 @@ fn a_reset_in_the_middle_of_a_produce_stores_nothing_of_it() {
             drop(raw);
         }
         backend.sleep(SECOND).await;
-        assert_eq!(asker.read_all(group, 0).await.unwrap(), []);
+        assert_eq!(asker.read_all(raft_group, 0).await.unwrap(), []);
         // Whole ones whose producer is gone before the ack are stored or not, but never torn.
         for _ in 0..10 {
             let raw = Raw::greeted(&backend, 0).await;
@@ -224,7 +267,7 @@ fn a_reset_in_the_middle_of_a_produce_stores_nothing_of_it() {
             raw.send(produce.clone()).await.unwrap();
             drop(raw);
         }
-        let read = asker.read_all(group, 0).await.unwrap();
+        let read = asker.read_all(raft_group, 0).await.unwrap();
         assert!(read.iter().all(|(_, value)| value.len() == 50_000));
     });
 }

@@ -20,7 +20,7 @@ use flumen_io::mem::MemWorld;
 use flumen_io::{IoBackend, Stream};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::node::limits::{COLD_REQUEST_BYTES_MAX, FRAME_BYTES_MAX, HELLO_BYTES_MAX};
-use flumen_model::{Code, GroupId, Offset, UnixMillis};
+use flumen_model::{Code, Offset, RaftGroupId, UnixMillis};
 use flumen_node::NodeConfig;
 use flumen_wire::*;
 use std::cell::Cell;
@@ -40,7 +40,7 @@ const POLLS_MAX: u64 = 30_000_000;
 /// time; afterwards a newcomer gets full service.
 fn attack<F: Future<Output = ()> + 'static>(
     seed: u64,
-    attack: impl FnOnce(MemHost, GroupId) -> F + Send + 'static,
+    attack: impl FnOnce(MemHost, RaftGroupId) -> F + Send + 'static,
 ) {
     attack_with(config(1), seed, attack);
 }
@@ -49,7 +49,7 @@ fn attack<F: Future<Output = ()> + 'static>(
 fn attack_with<F: Future<Output = ()> + 'static>(
     config: NodeConfig,
     seed: u64,
-    attack: impl FnOnce(MemHost, GroupId) -> F + Send + 'static,
+    attack: impl FnOnce(MemHost, RaftGroupId) -> F + Send + 'static,
 ) {
     let seen = run_node(
         &MemWorld::new(),
@@ -66,10 +66,10 @@ fn attack_with<F: Future<Output = ()> + 'static>(
                     .await
                     .unwrap();
             }
-            let group = bystander.groups("orders").await[0];
+            let raft_group = bystander.groups("orders").await[0];
             let over = Rc::new(Cell::new(false));
             let beside = backend.spawn(stand_by(backend.clone(), bystander, over.clone()));
-            attack(backend.clone(), group).await;
+            attack(backend.clone(), raft_group).await;
             over.set(true);
             beside.await;
             full_service(&Asker::connect(&backend, 0).await).await;
@@ -80,25 +80,28 @@ fn attack_with<F: Future<Output = ()> + 'static>(
 
 /// Appends once a second and is acked in time, until it is over.
 async fn stand_by(backend: MemHost, asker: Rc<Asker>, over: Rc<Cell<bool>>) {
-    let group = asker.groups("bystander").await[0];
+    let raft_group = asker.groups("bystander").await[0];
     let mut next = 0;
     while !over.get() {
         let began = backend.now();
-        assert_eq!(asker.produce(group, &["still here"]).await, Ok(Offset(next)));
+        assert_eq!(asker.produce(raft_group, &["still here"]).await, Ok(Offset(next)));
         assert!(backend.now().since(began) < SECOND, "the bystander waited {:?}", backend.now().since(began));
         next += 1;
         backend.sleep(SECOND).await;
     }
-    assert_eq!(asker.read_all(group, 0).await.unwrap().len() as u64, next);
+    assert_eq!(asker.read_all(raft_group, 0).await.unwrap().len() as u64, next);
 }
 
 /// Appends, reads, is pushed to, and asks the control groups.
 async fn full_service(asker: &Rc<Asker>) {
-    let group = asker.groups("witness").await[0];
-    let at = asker.produce(group, &["a", "b"]).await.unwrap();
-    let read = asker.read_all(group, at.0).await.unwrap();
+    let raft_group = asker.groups("witness").await[0];
+    let at = asker.produce(raft_group, &["a", "b"]).await.unwrap();
+    let read = asker.read_all(raft_group, at.0).await.unwrap();
     assert_eq!(read, [(at.0, "a".to_string()), (at.0 + 1, "b".to_string())]);
-    asker.ask(&SubscribeRequest { group, handle: 77, offset: at, credit_bytes: 1000 }).await.unwrap();
+    asker
+        .ask(&SubscribeRequest { group: raft_group, handle: 77, offset: at, credit_bytes: 1000 })
+        .await
+        .unwrap();
     let pushed: usize = asker
         .take_pushes()
         .await
@@ -143,8 +146,8 @@ impl Chance {
 }
 
 /// A frame that begins honest and is then hurt: bytes changed, cut, repeated, or all noise.
-fn hurt(chance: &mut Chance, group: GroupId) -> Bytes {
-    let group = if chance.below(4) == 0 { GroupId(chance.below(16)) } else { group };
+fn hurt(chance: &mut Chance, raft_group: RaftGroupId) -> Bytes {
+    let raft_group = if chance.below(4) == 0 { RaftGroupId(chance.below(16)) } else { raft_group };
     let offset = Offset(if chance.below(4) == 0 { chance.next() } else { chance.below(4) });
     let handle = chance.below(4) as u32;
     let correlation = chance.next() as u32;
@@ -152,27 +155,40 @@ fn hurt(chance: &mut Chance, group: GroupId) -> Bytes {
     let honest = match chance.below(14) {
         0 => request(
             correlation,
-            &ProduceRequest { group, acks: Acks::Quorum, batch: batch(&["fuzz", "fuzz"]) },
+            &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["fuzz", "fuzz"]) },
         ),
-        1 => request(correlation, &ProduceRequest { group, acks: Acks::None, batch: filler(small as usize) }),
+        1 => request(
+            correlation,
+            &ProduceRequest { group: raft_group, acks: Acks::None, batch: filler(small as usize) },
+        ),
         2 => request(
             correlation,
-            &FetchRequest { group, offset, bytes_max: small, wait_ms: small, bytes_min: 1 },
+            &FetchRequest { group: raft_group, offset, bytes_max: small, wait_ms: small, bytes_min: 1 },
         ),
-        3 => request(correlation, &SubscribeRequest { group, handle, offset, credit_bytes: small }),
+        3 => {
+            request(correlation, &SubscribeRequest { group: raft_group, handle, offset, credit_bytes: small })
+        }
         4 => request(correlation, &CreditRequest { handle, credit_bytes: chance.next() as u32 }),
         5 => request(correlation, &UnsubscribeRequest { handle }),
         6 => request(
             correlation,
-            &ListOffsetsRequest { group, of: OffsetOf::Time(UnixMillis(chance.below(2_000) as i64)) },
+            &ListOffsetsRequest {
+                group: raft_group,
+                of: OffsetOf::Time(UnixMillis(chance.below(2_000) as i64)),
+            },
         ),
-        7 => request(correlation, &DescribeRequest { groups: vec![group; 3] }),
+        7 => request(correlation, &DescribeRequest { groups: vec![raft_group; 3] }),
         8 => request(correlation, &MetadataRequest { topics: vec!["orders".into(), "none".into()] }),
         9 => request(
             correlation,
             &CommitPositionsRequest {
                 subscription: format!("s{}", chance.below(40)),
-                positions: vec![Position { group, offset, leader_epoch: 0, metadata: "m".into() }],
+                positions: vec![Position {
+                    group: raft_group,
+                    offset,
+                    leader_epoch: 0,
+                    metadata: "m".into(),
+                }],
             },
         ),
         10 => request(correlation, &FetchPositionsRequest { subscription: format!("s{}", chance.below(40)) }),
@@ -185,7 +201,7 @@ fn hurt(chance: &mut Chance, group: GroupId) -> Bytes {
             },
         ),
         12 => request(correlation, &DeleteTopicRequest { name: format!("fuzz{}", chance.below(5)) }),
-        _ => request(correlation, &TrimRequest { group, before_offset: offset }),
+        _ => request(correlation, &TrimRequest { group: raft_group, before_offset: offset }),
     };
     let mut bytes = honest.to_vec();
     match chance.below(8) {
@@ -212,7 +228,7 @@ fn random_frames_on_one_connection_never_harm_another() {
     let seeds = std::env::var("FLUMEN_HOSTILE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
     for seed in 0..seeds {
         println!("seed {seed}");
-        attack(1000 + seed, move |backend, group| async move {
+        attack(1000 + seed, move |backend, raft_group| async move {
             let mut chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
             let witness = Asker::connect(&backend, 0).await;
             let own = witness.create("own", 1).await[0];
@@ -224,7 +240,7 @@ fn random_frames_on_one_connection_never_harm_another() {
                 }
                 let mut all = BytesMut::new();
                 for _ in 0..chance.below(40) {
-                    all.put(hurt(&mut chance, group));
+                    all.put(hurt(&mut chance, raft_group));
                 }
                 let sent = raw.send_within(all.freeze(), SECOND).await;
                 let value = format!("round {round}");

@@ -60,7 +60,7 @@ fn silence_before_the_hello_is_over_ends_in_the_handshakes_time() {
 
 #[test]
 fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
-    attack(3, |backend, group| async move {
+    attack(3, |backend, raft_group| async move {
         let ping = FrameKind::Ping.number();
         let produce = FrameKind::Produce.number();
         let cold_max = COLD_REQUEST_BYTES_MAX as u32;
@@ -85,7 +85,7 @@ fn a_frame_that_cannot_be_right_ends_its_connection_with_the_reason() {
             bytes.resize(bytes.len().max(64), 0);
             let raw = Raw::greeted(&backend, 0).await;
             // What was asked properly before is answered first.
-            let good = ProduceRequest { group, acks: Acks::Quorum, batch: batch(&["good"]) };
+            let good = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["good"]) };
             raw.send([&request(1, &good)[..], &bytes].concat()).await.unwrap();
             let rest = raw.rest(5 * SECOND).await;
             let word = rest.last().and_then(Came::refusal).expect("the last frame says why");

@@ -67,10 +67,11 @@ fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
             let create = CreateTopicRequest { name: "t".into(), partitions: 1, settings };
             insist(&nodes, &*nodes.connect(0, 0).await, &create).await.unwrap();
             let leader = nodes.leader().await;
-            let (old_client, group) = nodes.home(leader, "t").await;
-            old_client.produce(group, &["a", "b", "c"]).await.unwrap();
-            old_client.ask(&TrimRequest { group, before_offset: Offset(3) }).await.unwrap();
-            let subscribe = SubscribeRequest { group, handle: 1, offset: Offset(1), credit_bytes: 1000 };
+            let (old_client, raft_group) = nodes.home(leader, "t").await;
+            old_client.produce(raft_group, &["a", "b", "c"]).await.unwrap();
+            old_client.ask(&TrimRequest { group: raft_group, before_offset: Offset(3) }).await.unwrap();
+            let subscribe =
+                SubscribeRequest { group: raft_group, handle: 1, offset: Offset(1), credit_bytes: 1000 };
             old_client.ask(&subscribe).await.unwrap();
 
             let settings = SubscriberSettings { start: Start::Offset(Offset(1)), ..Default::default() };
@@ -83,7 +84,7 @@ fn a_subscriber_is_told_that_the_log_start_of_a_queue_has_passed_it() {
             assert_eq!(client.act(|engine, _| engine.take_gaps())[0].2, Offset(1)..Offset(3));
 
             // A client without the feature gets no frame that it does not know.
-            old_client.produce(group, &["d"]).await.unwrap();
+            old_client.produce(raft_group, &["d"]).await.unwrap();
             assert_eq!(old_client.take_pushes().await.len(), 1);
         });
     }

@@ -15,7 +15,7 @@ use common::{Asker, values_of};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::batch::{BatchBuilder, Compression, Sequence};
-use flumen_model::{Code, GroupId, Kind, Offset, Result, UnixMillis};
+use flumen_model::{Code, Kind, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::*;
 use nodes::{Nodes, on_three};
 use std::cell::{Cell, RefCell};
@@ -44,16 +44,16 @@ async fn insist<R: Request + std::fmt::Debug>(nodes: &Nodes, asker: &Asker, requ
 /// Appends numbered records, one batch each, as an idempotent producer that repeats what was refused.
 struct Writer {
     asker: Rc<Asker>,
-    group: GroupId,
+    raft_group: RaftGroupId,
     id: InitProducerReply,
     next: Cell<i32>,
 }
 
 impl Writer {
     async fn new(nodes: &Nodes, node: usize) -> Writer {
-        let (asker, group) = nodes.home(node, "t").await;
+        let (asker, raft_group) = nodes.home(node, "t").await;
         let id = insist(nodes, &*nodes.connect(node, 0).await, &InitProducerRequest {}).await.unwrap();
-        Writer { asker, group, id, next: Cell::new(0) }
+        Writer { asker, raft_group, id, next: Cell::new(0) }
     }
 
     fn batch(&self, number: i32) -> Bytes {
@@ -66,7 +66,8 @@ impl Writer {
 
     async fn write(&self, nodes: &Nodes, count: i32) {
         for number in self.next.get()..self.next.get() + count {
-            let request = ProduceRequest { group: self.group, acks: Acks::Quorum, batch: self.batch(number) };
+            let request =
+                ProduceRequest { group: self.raft_group, acks: Acks::Quorum, batch: self.batch(number) };
             match insist(nodes, &self.asker, &request).await {
                 Ok(reply) => assert_eq!(reply.base_offset, Offset(number as u64), "each record once"),
                 Err(error) => assert_eq!(error.code, Code::DuplicateSequence, "{error}"),
@@ -80,8 +81,8 @@ type Got = Rc<RefCell<Vec<(u64, String)>>>;
 
 /// Reads a subscription that never ends, within its credit.
 async fn subscribe(nodes: &Rc<Nodes>, node: usize) -> Got {
-    let (asker, group) = nodes.home(node, "t").await;
-    let request = SubscribeRequest { group, handle: 1, offset: Offset(0), credit_bytes: CREDIT };
+    let (asker, raft_group) = nodes.home(node, "t").await;
+    let request = SubscribeRequest { group: raft_group, handle: 1, offset: Offset(0), credit_bytes: CREDIT };
     asker.ask(&request).await.unwrap();
     let got = Got::default();
     let all = got.clone();
@@ -150,21 +151,28 @@ fn any_node_answers_for_topics_offsets_positions_and_producers() {
             let told = asker.ask(&MetadataRequest { topics: vec![topic.clone()] }).await.unwrap();
             assert!(told.topics[0].settings.contains(&("retention.ms".into(), "5000000".into())));
 
-            let (one, group) = nodes.home(of(0), &topic).await;
+            let (one, raft_group) = nodes.home(of(0), &topic).await;
             for value in ["a", "b", "c"] {
                 let batch = common::batch(&[value]);
-                insist(&nodes, &one, &ProduceRequest { group, acks: Acks::Quorum, batch }).await.unwrap();
+                insist(&nodes, &one, &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch })
+                    .await
+                    .unwrap();
             }
             for node in &alive {
                 let (asker, _) = nodes.home(*node, &topic).await;
-                let fetch =
-                    FetchRequest { group, offset: Offset(1), bytes_max: 4096, wait_ms: 100, bytes_min: 1 };
+                let fetch = FetchRequest {
+                    group: raft_group,
+                    offset: Offset(1),
+                    bytes_max: 4096,
+                    wait_ms: 100,
+                    bytes_min: 1,
+                };
                 let fetched = insist(&nodes, &asker, &fetch).await.unwrap();
                 assert_eq!(values_of(&fetched.batches), [(1, "b".into()), (2, "c".into())]);
-                let latest = ListOffsetsRequest { group, of: OffsetOf::Latest };
+                let latest = ListOffsetsRequest { group: raft_group, of: OffsetOf::Latest };
                 assert_eq!(insist(&nodes, &asker, &latest).await.unwrap().offset, Some(Offset(3)));
                 let described =
-                    insist(&nodes, &asker, &DescribeRequest { groups: vec![group] }).await.unwrap();
+                    insist(&nodes, &asker, &DescribeRequest { groups: vec![raft_group] }).await.unwrap();
                 assert_eq!(
                     (described.groups[0].error, described.groups[0].high_watermark),
                     (None, Offset(3))
@@ -173,11 +181,12 @@ fn any_node_answers_for_topics_offsets_positions_and_producers() {
                 assert_eq!(insist(&nodes, &asker, &beyond).await.unwrap_err().code, Code::OffsetOutOfRange);
             }
             let (other, _) = nodes.home(of(1), &topic).await;
-            let trim = TrimRequest { group, before_offset: Offset(2) };
+            let trim = TrimRequest { group: raft_group, before_offset: Offset(2) };
             assert_eq!(insist(&nodes, &other, &trim).await.unwrap().log_start, Offset(2));
 
             let (one, other) = (nodes.connect(of(0), 0).await, nodes.connect(of(1), 0).await);
-            let position = Position { group, offset: Offset(2), leader_epoch: 1, metadata: "mine".into() };
+            let position =
+                Position { group: raft_group, offset: Offset(2), leader_epoch: 1, metadata: "mine".into() };
             let commit = CommitPositionsRequest { subscription: topic.clone(), positions: vec![position] };
             insist(&nodes, &one, &commit).await.unwrap();
             let ask = FetchPositionsRequest { subscription: topic.clone() };

@@ -3,7 +3,7 @@
 use crate::common::{Asker, MemHost, Seen, config};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, Link, MemCluster, MemProcess};
-use flumen_model::{GroupId, NodeId};
+use flumen_model::{NodeId, RaftGroupId};
 use flumen_node::simulated::mains;
 use flumen_node::{Address, Advertised, ClusterConfig, Handle, Names, NodeConfig};
 use flumen_wire::{MetadataRequest, StatusRequest};
@@ -139,7 +139,7 @@ impl Nodes {
     }
 
     /// A connection to where a node says that it has the only partition of a topic.
-    pub async fn home(&self, node: usize, topic: &str) -> (Rc<Asker>, GroupId) {
+    pub async fn home(&self, node: usize, topic: &str) -> (Rc<Asker>, RaftGroupId) {
         let asker = self.connect(node, 0).await;
         let topics = asker.ask(&MetadataRequest { topics: vec![topic.into()] }).await.unwrap().topics;
         let partition = &topics[0].partitions[0];

@@ -15,11 +15,11 @@ async fn create_dead_letter_topic(backend: &MemHost, settings: &[(&str, &str)]) 
 
 /// The timestamp and the value's length of each dead letter.
 async fn letters(backend: &MemHost) -> Vec<(i64, usize)> {
-    let (group, shard) = place(&*Asker::connect(backend, 0).await, "dlq.jobs").await;
+    let (raft_group, shard) = place(&*Asker::connect(backend, 0).await, "dlq.jobs").await;
     let (asker, mut found, mut scratch) = (Asker::connect(backend, shard).await, Vec::new(), Vec::new());
     loop {
         let offset = Offset(found.len() as u64);
-        let fetch = FetchRequest { group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
+        let fetch = FetchRequest { group: raft_group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
         let run = asker.ask(&fetch).await.unwrap().batches;
         let Some(batch) = Batches::new(&run).next() else { return found };
         let record = records::open(&batch, &mut scratch, 64 << 20).unwrap().next().unwrap().unwrap();

@@ -4,10 +4,10 @@ use super::*;
 use flumen_io::mem::MemMachine;
 use flumen_node::simulated::accept_loss;
 
-async fn trim(backend: &MemHost, (group, shard): (GroupId, u16), before: u64) {
+async fn trim(backend: &MemHost, (raft_group, shard): (RaftGroupId, u16), before: u64) {
     Asker::connect(backend, shard)
         .await
-        .ask(&TrimRequest { group, before_offset: Offset(before) })
+        .ask(&TrimRequest { group: raft_group, before_offset: Offset(before) })
         .await
         .unwrap();
 }

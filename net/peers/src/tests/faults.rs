@@ -126,7 +126,7 @@ fn a_node_that_takes_nothing_costs_a_bounded_queue_and_nobody_else_waits() {
         }
         assert_eq!(good.ears.heard.borrow().len(), 201, "others are spoken to all the time");
         assert!(
-            one.ears.lost.borrow().contains(&(GROUP, ReplicaId(u64::MAX), false)),
+            one.ears.lost.borrow().contains(&(RAFT_GROUP, ReplicaId(u64::MAX), false)),
             "what is lost is told"
         );
         until(&backend, "the queue is given up", || pieces.iter().all(Bytes::is_unique)).await;

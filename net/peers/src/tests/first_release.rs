@@ -56,8 +56,8 @@ fn its_messages_are_read_and_said_again_as_they_were() {
     let sent = bytes(FRAME);
     let Ok(Next::Whole(received)) = frame::next(&mut BytesMut::from(&sent[..])) else { panic!("a frame") };
     let (mut again, mut heard) = (Frame::new(Vec::new()), 0);
-    let hear = |group, message: Message| {
-        again.add(group, &message);
+    let hear = |raft_group, message: Message| {
+        again.add(raft_group, &message);
         heard += 1;
     };
     received.read(hear).expect("all kinds are known");

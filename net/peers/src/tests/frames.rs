@@ -9,11 +9,11 @@ fn joined(slices: &[Bytes]) -> Vec<u8> {
     slices.concat()
 }
 
-fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(GroupId, Message)>> {
+fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(RaftGroupId, Message)>> {
     let mut received = BytesMut::from(bytes);
     let mut heard = Vec::new();
     match frame::next(&mut received)? {
-        Next::Whole(frame) => frame.read(|group, message| heard.push((group, message)))?,
+        Next::Whole(frame) => frame.read(|raft_group, message| heard.push((raft_group, message)))?,
         Next::NeedMore(_) => panic!("a whole frame"),
     }
     assert!(received.is_empty());
@@ -22,7 +22,7 @@ fn read(bytes: &[u8]) -> flumen_model::Result<Vec<(GroupId, Message)>> {
 
 fn frame_of(messages: &[Message]) -> Vec<u8> {
     let mut frame = Frame::new(Vec::new());
-    messages.iter().for_each(|message| frame.add(GROUP, message));
+    messages.iter().for_each(|message| frame.add(RAFT_GROUP, message));
     joined(&frame.finish())
 }
 
@@ -40,7 +40,10 @@ fn a_frame_has_its_golden_bytes() {
     let header = [&[158, 0, 0, 0][..], &bytes[4..8], &[1, 0, 2, 0, 140, 0, 0, 0]].concat();
     assert_eq!(bytes[..16], header);
     assert_eq!(u32::from_le_bytes(bytes[4..8].try_into().expect("four bytes")), crc32c::crc32c(&bytes[8..]));
-    assert_eq!((&bytes[16..24], &bytes[80..88]), (&GROUP.0.to_le_bytes()[..], &GROUP.0.to_le_bytes()[..]));
+    assert_eq!(
+        (&bytes[16..24], &bytes[80..88]),
+        (&RAFT_GROUP.0.to_le_bytes()[..], &RAFT_GROUP.0.to_le_bytes()[..])
+    );
     assert_eq!(&bytes[156..], b"do", "payloads are behind all heads");
     assert_eq!(frame::sign()[..4], [16, 0, 0, 0]);
     assert_eq!(frame::sign()[8..], [2, 0, 0, 0, 0, 0, 0, 0]);
@@ -51,7 +54,7 @@ fn payloads_leave_shared_and_only_small_ones_are_copied_when_they_come() {
     let (small, large) = (Bytes::from(vec![1; 100]), Bytes::from(vec![2; 100_000]));
     let [small, large] = [append(1, small), append(2, large)];
     let mut frame = Frame::new(Vec::new());
-    [&small, &large].into_iter().for_each(|message| frame.add(GROUP, message));
+    [&small, &large].into_iter().for_each(|message| frame.add(RAFT_GROUP, message));
     let slices = frame.finish();
     assert_eq!(slices[2].as_ptr(), large.payloads().next().expect("one").as_ptr());
 
@@ -69,13 +72,16 @@ fn payloads_leave_shared_and_only_small_ones_are_copied_when_they_come() {
 fn heartbeats_of_all_groups_share_a_frame_and_stand_before_records() {
     let mut outgoing = Outgoing::default();
     for index in 1..=5 {
-        assert!(outgoing.push(GROUP, append(index, Bytes::from(vec![0; 100_000]))).is_none());
+        assert!(outgoing.push(RAFT_GROUP, append(index, Bytes::from(vec![0; 100_000]))).is_none());
     }
-    for group in 0..1000 {
-        assert!(outgoing.push(GroupId(group), heartbeat(group + 1)).is_none());
+    for raft_group in 0..1000 {
+        assert!(outgoing.push(RaftGroupId(raft_group), heartbeat(raft_group + 1)).is_none());
     }
     let first = read(&joined(&outgoing.take().expect("much"))).expect("sound");
-    assert!(first[..1000].iter().map(|(group, _)| group.0).eq(0..1000), "all heartbeats, in their order");
+    assert!(
+        first[..1000].iter().map(|(raft_group, _)| raft_group.0).eq(0..1000),
+        "all heartbeats, in their order"
+    );
     assert_eq!(first.len(), 1003, "and records up to the size of a frame");
     let second = read(&joined(&outgoing.take().expect("more"))).expect("sound");
     let indexes =
@@ -86,8 +92,8 @@ fn heartbeats_of_all_groups_share_a_frame_and_stand_before_records() {
 #[test]
 fn heartbeats_without_end_do_not_keep_records_waiting() {
     let mut outgoing = Outgoing::default();
-    assert!(outgoing.push(GROUP, append(1, Bytes::from_static(b"do"))).is_none());
-    (0..20_000).for_each(|_| assert!(outgoing.push(GROUP, heartbeat(1)).is_none()));
+    assert!(outgoing.push(RAFT_GROUP, append(1, Bytes::from_static(b"do"))).is_none());
+    (0..20_000).for_each(|_| assert!(outgoing.push(RAFT_GROUP, heartbeat(1)).is_none()));
     let first = read(&joined(&outgoing.take().expect("much"))).expect("sound");
     assert!(first.last().is_some_and(|(_, message)| message.carries_log()));
 }
@@ -96,19 +102,19 @@ fn heartbeats_without_end_do_not_keep_records_waiting() {
 fn a_queue_takes_the_largest_batch_and_is_bounded_for_either_sort() {
     let mut outgoing = Outgoing::default();
     let largest = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX]);
-    assert!(outgoing.push(GROUP, append(1, largest)).is_none());
+    assert!(outgoing.push(RAFT_GROUP, append(1, largest)).is_none());
     let frame = joined(&outgoing.take().expect("one"));
     assert!(frame.len() <= PEER_FRAME_BYTES_MAX && read(&frame).expect("sound").len() == 1);
 
     let larger = Bytes::from(vec![0; flumen_model::node::limits::BATCH_BYTES_HARD_MAX + (1 << 20)]);
     assert!(
-        outgoing.push(GROUP, append(1, larger)).is_some(),
+        outgoing.push(RAFT_GROUP, append(1, larger)).is_some(),
         "the other end would refuse it, and break the link"
     );
     let piece = append(1, Bytes::from(vec![0; 1 << 20]));
-    let taken = (0..100).take_while(|_| outgoing.push(GROUP, piece.clone()).is_none()).count();
+    let taken = (0..100).take_while(|_| outgoing.push(RAFT_GROUP, piece.clone()).is_none()).count();
     assert_eq!(taken, (PEER_QUEUE_BYTES_MAX >> 20) - 1, "then it is full");
-    let signs = (0..).take_while(|_| outgoing.push(GROUP, heartbeat(1)).is_none()).count();
+    let signs = (0..).take_while(|_| outgoing.push(RAFT_GROUP, heartbeat(1)).is_none()).count();
     assert_eq!(signs, PEER_QUEUE_MESSAGES_MAX, "records leave heartbeats their room");
 }
 

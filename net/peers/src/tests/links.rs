@@ -12,7 +12,7 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
         let [one, two] = &nodes[..] else { panic!("two") };
         for index in 1..=300 {
             let data = Bytes::from(vec![index as u8; index as usize * 50]);
-            one.links.send(two.id, SHARD, GroupId(index % 3), [append(index, data)]);
+            one.links.send(two.id, SHARD, RaftGroupId(index % 3), [append(index, data)]);
             if index % 50 == 0 {
                 backend.sleep(Duration::from_millis(1)).await;
             }
@@ -23,9 +23,9 @@ fn messages_arrive_whole_in_their_order_and_with_their_groups() {
         })
         .await;
         assert!(two.ears.indexes().into_iter().eq(1..=300));
-        for (group, message) in two.ears.heard.borrow().iter() {
+        for (raft_group, message) in two.ears.heard.borrow().iter() {
             let entry = message.entries().next().expect("one");
-            assert_eq!((group.0, entry.data.len() as u64), (entry.index.0 % 3, entry.index.0 * 50));
+            assert_eq!((raft_group.0, entry.data.len() as u64), (entry.index.0 % 3, entry.index.0 * 50));
             assert!(entry.data.iter().all(|byte| *byte == entry.index.0 as u8));
         }
         assert_eq!((one.ears.cuts.get(), two.ears.cuts.get()), (0, 0));
@@ -127,7 +127,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
             let member = Member { directory: me.directory, is_later: false, addresses: vec![door.address()] };
             roster.set_members([(NodeId(1), member)]);
             let links = Links::new(backend.clone(), roster, Rc::new(Ears::default()));
-            links.send(NodeId(1), ShardId(1), GROUP, [append(1, Bytes::from_static(b"over there"))]);
+            links.send(NodeId(1), ShardId(1), RAFT_GROUP, [append(1, Bytes::from_static(b"over there"))]);
             wait.recv().await;
         })
     };

@@ -122,7 +122,7 @@ fn requests_and_records_take_turns() {
     let mut outgoing = Outgoing::default();
     for index in 1..=4 {
         assert!(outgoing.push_parcel(vec![vec![1; MIB].into()]));
-        assert!(outgoing.push(GROUP, append(index, vec![2; MIB].into())).is_none());
+        assert!(outgoing.push(RAFT_GROUP, append(index, vec![2; MIB].into())).is_none());
     }
     let kinds: Vec<u8> = std::iter::from_fn(|| Some(outgoing.take()?[0][8])).collect();
     assert_eq!(kinds, [3, 1, 3, 1, 3, 1, 3, 1]);

@@ -12,7 +12,7 @@ async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<
     let (id, member) = called.as_member();
     let refused = hello::connect(backend, &caller.roster, id, (&member, member.addresses[0]), SHARD).await;
     let reason = refused.err().expect("it may not speak").message;
-    caller.links.send(id, SHARD, GROUP, [heartbeat(1)]);
+    caller.links.send(id, SHARD, RAFT_GROUP, [heartbeat(1)]);
     backend.sleep(Duration::from_secs(3)).await;
     assert!(called.ears.heard.borrow().is_empty() && caller.ears.cuts.get() > 0);
     reason

@@ -2,13 +2,13 @@
 
 use crate::{hex, one_frame};
 use bytes::{Bytes, BytesMut};
-use flumen_model::{Code, Error, GroupId, NodeId, Offset, ProducerId, ShardId, TopicId, UnixMillis};
+use flumen_model::{Code, Error, NodeId, Offset, ProducerId, RaftGroupId, ShardId, TopicId, UnixMillis};
 use flumen_wire::*;
 use std::fmt::Debug;
 use uuid::Uuid;
 
 const CORRELATION: u32 = 0x0a0b_0c0d;
-const GROUP: GroupId = GroupId(0x1122_3344_5566_7788);
+const GROUP: RaftGroupId = RaftGroupId(0x1122_3344_5566_7788);
 const UUID: Uuid = Uuid::from_u128(0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f);
 const BATCHES: Bytes = Bytes::from_static(b"batch");
 
@@ -456,7 +456,7 @@ fn orders_to_a_cluster_are_golden() {
         ReadersReply { members: vec![(t(), t())], readers: 2, is_group: true },
     );
     check(
-        CopyRequest { group: GroupId(16), from: None, to: Offset(2), position: 3 },
+        CopyRequest { group: RaftGroupId(16), from: None, to: Offset(2), position: 3 },
         CopyReply { journal_bytes: 1, end: Offset(2), bytes: 4, piece: t().into() },
     );
     check(GrowTopicRequest { name: t(), partitions: 5 }, MetadataVersion { metadata_version: 7 });

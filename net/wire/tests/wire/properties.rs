@@ -3,7 +3,7 @@
 use crate::golden::{REPLIES, REQUESTS};
 use crate::{hex, one_frame};
 use bytes::BytesMut;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_wire::*;
 use proptest::prelude::*;
 
@@ -76,7 +76,7 @@ proptest! {
     ) {
         let create = CreateTopicRequest { name: name.clone(), partitions: 3, settings };
         let positions = positions.into_iter().map(|(group, offset, leader_epoch, metadata)| {
-            Position { group: GroupId(group), offset: Offset(offset), leader_epoch, metadata }
+            Position { group: RaftGroupId(group), offset: Offset(offset), leader_epoch, metadata }
         });
         let commit = CommitPositionsRequest { subscription: name, positions: positions.collect() };
         prop_assert_eq!(&there_and_back(&create), &create);
@@ -89,7 +89,7 @@ proptest! {
     ) {
         let mut stream = BytesMut::new();
         for batch in &batches {
-            let request = ProduceRequest { group: GroupId(9), acks: Acks::Quorum, batch: batch.clone().into() };
+            let request = ProduceRequest { group: RaftGroupId(9), acks: Acks::Quorum, batch: batch.clone().into() };
             encode_request(1, &request, &mut stream).unwrap();
         }
         let stream = stream.freeze();
@@ -98,7 +98,7 @@ proptest! {
         while let Next::Frame { frame_bytes, .. } = frame::next(&rest, 1000).unwrap() {
             let body = rest.split_to(frame_bytes).slice(FRAME_HEADER_BYTES..);
             let (head, batch) = ProduceHead::split(&body).unwrap();
-            prop_assert_eq!((head.group(), head.acks()), (GroupId(9), Acks::Quorum));
+            prop_assert_eq!((head.group(), head.acks()), (RaftGroupId(9), Acks::Quorum));
             found.push(batch.to_vec());
         }
         prop_assert_eq!(&found[..], &batches[..found.len()]);

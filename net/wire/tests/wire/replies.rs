@@ -70,8 +70,12 @@ fn a_request_over_the_frame_limit_is_not_sent() {
 #[test]
 fn batches_share_the_memory_of_what_came() {
     let mut body = BytesMut::new();
-    ProduceRequest { group: flumen_model::GroupId(1), acks: Acks::None, batch: Bytes::from(vec![7; 100]) }
-        .put(&mut body);
+    ProduceRequest {
+        group: flumen_model::RaftGroupId(1),
+        acks: Acks::None,
+        batch: Bytes::from(vec![7; 100]),
+    }
+    .put(&mut body);
     let body = body.freeze();
     let request = ProduceRequest::get(&body).unwrap();
     assert_eq!(request.batch.as_ptr(), body[16..].as_ptr());

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemWorld};
 use flumen_log::recovery::{Replay, recover};
-use flumen_log::{GroupLog, GroupState, LogEvents, RollLimits, ShardLog, ShardLogSpec, journal};
+use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, RollLimits, ShardLog, ShardLogSpec, journal};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::node::limits::Limits;
-use flumen_model::{GroupId, Offset, PartitionNumber, Result, ShardId, TopicId, UnixMillis};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,7 +20,8 @@ use uuid::Uuid;
 
 pub(super) const REPLICA: ReplicaId = ReplicaId(17);
 /// Value bytes of each group's records: large, middling, tiny.
-const GROUPS: [(GroupId, usize); 3] = [(GroupId(16), 9000), (GroupId(17), 3000), (GroupId(18), 40)];
+const GROUPS: [(RaftGroupId, usize); 3] =
+    [(RaftGroupId(16), 9000), (RaftGroupId(17), 3000), (RaftGroupId(18), 40)];
 const BATCHES: u64 = 40;
 
 /// A closed directory and what was acked into it.
@@ -28,22 +29,22 @@ pub(super) struct Base {
     pub(super) world: MemWorld,
     pub(super) spec: ShardLogSpec,
     pub(super) files: Vec<(PathBuf, u64)>,
-    pub(super) written: BTreeMap<GroupId, Vec<Bytes>>,
+    pub(super) written: BTreeMap<RaftGroupId, Vec<Bytes>>,
 }
 
 /// Only batches are replayed: there is no state machine.
 pub(super) struct NoMachine;
 
 impl Replay for NoMachine {
-    fn restore(&mut self, _: GroupId, _: &GroupState) -> Result<()> {
+    fn restore(&mut self, _: RaftGroupId, _: &RaftGroupState) -> Result<()> {
         Ok(())
     }
 
-    fn apply(&mut self, _: GroupId, _: &Entry) -> Result<Option<Offset>> {
+    fn apply(&mut self, _: RaftGroupId, _: &Entry) -> Result<Option<Offset>> {
         Ok(None)
     }
 
-    fn log_start(&self, _: GroupId, _: &Entry) -> Option<Offset> {
+    fn log_start(&self, _: RaftGroupId, _: &Entry) -> Option<Offset> {
         None
     }
 }
@@ -55,17 +56,17 @@ struct Ears {
 }
 
 impl LogEvents for Ears {
-    fn durable(&self, readys: &[(GroupId, u64)]) {
+    fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         self.readys.set(self.readys.get() + readys.len() as u64);
     }
 
-    fn machine_snapshot(&self, _: GroupId) -> Option<Bytes> {
+    fn machine_snapshot(&self, _: RaftGroupId) -> Option<Bytes> {
         Some(Bytes::new())
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, _: GroupId) -> RollLimits {
+    fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: 128 * 1024, segment_ms: u64::MAX }
     }
 }
@@ -88,19 +89,19 @@ pub(super) fn written() -> Base {
     Base { world, spec, files, written }
 }
 
-async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<GroupId, Vec<Bytes>> {
+async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId, Vec<Bytes>> {
     journal::format(backend, &spec.journal_spec(), |_, _| {}).await.expect("a fresh directory is formatted");
     let log = recover(backend, spec, &mut NoMachine).await.expect("nothing is there yet").log;
     let ears = Rc::new(Ears::default());
     let events: Rc<dyn LogEvents> = ears.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
-    let logs = GROUPS.map(|(group, _)| birth(&log, group));
+    let logs = GROUPS.map(|(raft_group, _)| birth(&log, raft_group));
     let mut written = BTreeMap::new();
     for number in 0..BATCHES {
-        for ((group, value_bytes), group_log) in GROUPS.iter().zip(&logs) {
+        for ((raft_group, value_bytes), group_log) in GROUPS.iter().zip(&logs) {
             let batch = append(&log, group_log, number, *value_bytes);
-            written.entry(*group).or_insert_with(Vec::new).push(batch);
+            written.entry(*raft_group).or_insert_with(Vec::new).push(batch);
         }
         while ears.readys.get() < (number + 1) * GROUPS.len() as u64 {
             backend.sleep(Duration::from_micros(100)).await;
@@ -119,10 +120,10 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<GroupId, Ve
     written
 }
 
-fn birth(log: &Rc<ShardLog<MemBackend>>, group: GroupId) -> Rc<GroupLog<MemBackend>> {
-    let topic = TopicId::from_random(u128::from(group.0));
+fn birth(log: &Rc<ShardLog<MemBackend>>, raft_group: RaftGroupId) -> Rc<RaftGroupLog<MemBackend>> {
+    let topic = TopicId::from_random(u128::from(raft_group.0));
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
-    log.create_group(group, topic, PartitionNumber(0), REPLICA, start)
+    log.create_raft_group(raft_group, topic, PartitionNumber(0), REPLICA, start)
 }
 
 fn entry(number: u64, data: Bytes) -> Entry {
@@ -132,7 +133,7 @@ fn entry(number: u64, data: Bytes) -> Entry {
 /// Appends the group's batch of a number: one record.
 fn append(
     log: &ShardLog<MemBackend>,
-    group: &GroupLog<MemBackend>,
+    group: &RaftGroupLog<MemBackend>,
     number: u64,
     value_bytes: usize,
 ) -> Bytes {

@@ -180,7 +180,7 @@ impl Oracle {
 
     /// What is committed for all partitions, by native group.
     pub fn all_committed_found(&mut self, group: &str, found: &BTreeMap<u64, u64>, window: (u64, u64)) {
-        let live = self.topics.live().flat_map(|run| run.keys().zip(&run.groups));
+        let live = self.topics.live().flat_map(|run| run.keys().zip(&run.raft_groups));
         let parts: Vec<_> = live.map(|(key, (native, _))| (key, found.get(native).copied())).collect();
         for (key, found) in parts {
             self.committed_found(group, key, found, window);

@@ -41,16 +41,16 @@ struct ByFile {
 }
 
 impl ScanVisitor for ByFile {
-    fn file(&mut self, span: FileSpan) {
+    fn on_file(&mut self, span: FileSpan) {
         assert!(span.seq > self.seq, "files come in the order of their numbers");
         self.seq = span.seq;
     }
 
-    fn group(&mut self, _: Lsn, frames: &[ScannedFrame]) {
+    fn on_write(&mut self, _: Lsn, frames: &[ScannedFrame]) {
         self.frames.extend(frames.iter().map(|frame| (self.seq, frame.frame.clone())));
     }
 
-    fn lost(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &Damage) {}
 }
 
 /// One life of a node: scan, open, append for as long as it goes, release what is old.

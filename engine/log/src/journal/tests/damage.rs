@@ -51,7 +51,7 @@ fn closed(appends: u64) -> Closed {
     assert!(report.durable >= acks.last().expect("acks").lsn_end, "the mark says that all is durable");
     // The mark is a write of its own, and no frame of anybody's.
     let bytes: u64 = acks.iter().map(|ack| ack.lsn_end.0 - ack.lsn_start.0).sum();
-    let counted = (report.frames, report.groups, report.bytes);
+    let counted = (report.frames, report.writes, report.bytes);
     assert_eq!(counted, (appends * 2, acks.len() as u64 + 1, bytes + BLOCK_BYTES as u64));
     assert!(seen.files.iter().copied().eq(1..=seen.files.len() as u64), "{:?}", seen.files);
     assert!(seen.files.contains(&acks.last().expect("acks").file_seq));
@@ -85,7 +85,7 @@ impl Closed {
             let covers = |damage: &&Damage| damage.from <= write.start && write.end <= damage.to;
             let damage = report.damage.iter().find(covers);
             let damage = damage.unwrap_or_else(|| panic!("{what}: acked write {number} is lost in silence"));
-            if let DamageOwners::Known(owners) = &damage.groups {
+            if let DamageOwners::Known(owners) = &damage.owners {
                 assert_eq!(
                     (damage.from, damage.to),
                     (write.start, write.end),
@@ -103,9 +103,10 @@ impl Closed {
 
 /// The owners are those of the frames.
 fn owned(owners: &[Owner], frames: &[ScannedFrame], what: &str) {
-    assert!(owners.is_sorted_by_key(|owner| owner.group));
+    assert!(owners.is_sorted_by_key(|owner| owner.raft_group));
     for owner in owners {
-        let own: Vec<_> = frames.iter().map(|f| &f.frame).filter(|f| f.group == owner.group).collect();
+        let own: Vec<_> =
+            frames.iter().map(|f| &f.frame).filter(|f| f.raft_group == owner.raft_group).collect();
         let index = |pick: fn(std::vec::IntoIter<u64>) -> Option<u64>| {
             pick(own.iter().map(|f| f.index).collect::<Vec<_>>().into_iter())
         };
@@ -142,7 +143,7 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
                 // A gap of padding behind a payload may take the blow.
                 assert!(lost == [number] || (lost.is_empty() && damage.is_empty()), "{what}: lost {lost:?}");
                 assert!(
-                    damage.iter().all(|damage| matches!(damage.groups, DamageOwners::Known(_))),
+                    damage.iter().all(|damage| matches!(damage.owners, DamageOwners::Known(_))),
                     "{what}"
                 );
             } else if byte >= directory + 64 {
@@ -153,7 +154,7 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
                 );
             } else {
                 assert_eq!(lost, [number], "{what}: without its directory a write is not proven whole");
-                assert!(damage.iter().all(|damage| damage.groups == DamageOwners::Unknown), "{what}");
+                assert!(damage.iter().all(|damage| damage.owners == DamageOwners::Unknown), "{what}");
             }
         }
     }
@@ -223,7 +224,7 @@ fn the_loss_of_both_headers_of_a_file_is_damage_to_all_it_held() {
         let held: Vec<_> =
             (0..closed.writes.len()).filter(|&write| closed.writes[write].slot == slot).collect();
         assert_eq!(lost, held);
-        assert!(damage.iter().all(|damage| damage.groups == DamageOwners::Unknown));
+        assert!(damage.iter().all(|damage| damage.owners == DamageOwners::Unknown));
         assert!(damage[0].what.contains(&format!("number {}", slot + 1)), "{}", damage[0].what);
     }
 }
@@ -311,7 +312,7 @@ proptest! {
     #[test]
     fn a_scan_of_any_bytes_ends_and_believes_nothing(data in vec(any::<u8>(), 0..40_000)) {
         let report = fuzz_scan_file(&data);
-        prop_assert_eq!((report.groups, report.damage), (0, vec![]));
+        prop_assert_eq!((report.writes, report.damage), (0, vec![]));
     }
 
     #[test]

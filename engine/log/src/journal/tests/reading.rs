@@ -9,7 +9,7 @@ fn large() -> JournalSpec {
     JournalSpec {
         file_bytes: 5 << 20,
         files: 4,
-        write_group_bytes_max: 256 << 10,
+        write_bytes_max: 256 << 10,
         append_bytes_max: 2 << 20,
         ..small()
     }
@@ -54,7 +54,7 @@ fn a_scan_in_several_reads_finds_every_write_and_every_damage() {
     let world = filled(&spec, 70);
     let (seen, report) = scanned_on_disk(&world, &spec);
     assert_eq!(seen.frames(), (1..=70).map(large_frame).collect::<Vec<_>>());
-    assert!(report.groups > 10 && report.bytes > 2 * spec.file_bytes, "{report:?}");
+    assert!(report.writes > 10 && report.bytes > 2 * spec.file_bytes, "{report:?}");
     let mut dice = Dice(8);
     for _ in 0..6 {
         let (slot, byte) = (dice.below(3) as usize, dice.below(spec.file_bytes));
@@ -80,13 +80,13 @@ fn a_read_that_fails_a_few_times_and_then_succeeds_is_no_damage() {
 fn a_visitor_that_fails_ends_the_scan() {
     struct Fails(u64);
     impl ScanVisitor for Fails {
-        fn group(&mut self, _: Lsn, _: &[ScannedFrame]) {
+        fn on_write(&mut self, _: Lsn, _: &[ScannedFrame]) {
             self.0 += 1;
         }
 
-        fn lost(&mut self, _: &Damage) {}
+        fn on_corruption(&mut self, _: &Damage) {}
 
-        async fn after_group(&mut self) -> flumen_model::Result<()> {
+        async fn after_write(&mut self) -> flumen_model::Result<()> {
             match self.0 {
                 3 => Err(flumen_model::Error::new(flumen_model::Code::DiskFull, "no room for what was read")),
                 _ => Ok(()),

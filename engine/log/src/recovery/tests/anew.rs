@@ -33,7 +33,7 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
-            let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+            let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..10, 11));
             (0..10).for_each(|offset| shard.apply(&log, &entry(offset)));
             shard.checkpoint(&log, &Quiet).await.expect("space");
@@ -51,8 +51,8 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let group = &recovered.groups[0];
-            let restored = group.restored.as_ref().expect("nothing is damaged");
+            let raft_group = &recovered.raft_groups[0];
+            let restored = raft_group.restored.as_ref().expect("nothing is damaged");
             let (ready, image) = snapshot(40);
             assert_eq!(
                 (Some(&restored.start), Some(restored.hard_state)),
@@ -61,7 +61,7 @@ fn a_log_that_begins_behind_a_point_has_nothing_of_the_open_entries_from_before(
             let next = goes_on.then(|| Entry { term: Term(3), ..entry(39) });
             assert_eq!(restored.entries, Vec::from_iter(next));
             assert_eq!(restored.check(), Ok(()));
-            let state = group.log.state().clone();
+            let state = raft_group.log.state().clone();
             assert_eq!(state.holes, [(Offset(10), Offset(39))]);
             assert_eq!(
                 (state.log_start, state.next_offset, state.epochs),
@@ -83,14 +83,15 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
             let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
             shard.take_on(Feature::Cluster).await.expect("space");
-            let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+            let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..20, 5));
             (0..4).for_each(|offset| shard.apply(&log, &entry(offset)));
             shard.checkpoint(&log, &Quiet).await.expect("space");
-            shard.remove_group(GROUP);
+            shard.remove_raft_group(RAFT_GROUP);
             if comes_back {
                 // A replica that joins has nothing at all.
-                let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), LATER, Point::default());
+                let log =
+                    shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), LATER, Point::default());
                 assert_eq!(log.high_watermark(), Offset(0));
             }
             shard.close();
@@ -98,12 +99,15 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            assert_eq!(recovered.groups.len(), usize::from(comes_back));
-            assert_eq!(recovered.traces.lost(GROUP, LATER, true), None, "it is not lost, it went");
-            if let Some(group) = recovered.groups.first() {
-                let restored = group.restored.as_ref().expect("nothing is damaged");
+            assert_eq!(recovered.raft_groups.len(), usize::from(comes_back));
+            assert_eq!(recovered.traces.lost(RAFT_GROUP, LATER, true), None, "it is not lost, it went");
+            if let Some(raft_group) = recovered.raft_groups.first() {
+                let restored = raft_group.restored.as_ref().expect("nothing is damaged");
                 assert_eq!((restored.check(), restored.last), (Ok(()), (Index(0), Term(0))));
-                assert_eq!((group.log.state().replica, group.log.high_watermark()), (LATER, Offset(0)));
+                assert_eq!(
+                    (raft_group.log.state().replica, raft_group.log.high_watermark()),
+                    (LATER, Offset(0))
+                );
             }
             recovered.log.close();
             writer.await.expect("sound");
@@ -117,7 +121,8 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, Point::default());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, Point::default());
         let (ready, image) = snapshot(40);
         recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
         recovered.log.close();
@@ -126,10 +131,10 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
     for seed in [2, 3] {
         run(&world, seed, |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let group = &recovered.groups[0];
-            let restored = group.restored.as_ref().expect("nothing is damaged");
+            let raft_group = &recovered.raft_groups[0];
+            let restored = raft_group.restored.as_ref().expect("nothing is damaged");
             assert_eq!((restored.check(), restored.last), (Ok(()), (Index(40), Term(3))));
-            assert_eq!(group.log.state().holes, [(Offset(4), Offset(39))], "from the log start on");
+            assert_eq!(raft_group.log.state().holes, [(Offset(4), Offset(39))], "from the log start on");
             recovered.log.close();
             writer.await.expect("sound");
         });
@@ -142,7 +147,8 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         recovered.log.write(&log, 1, &write(0..10, 4));
         let (ready, _) = snapshot(40);
         let point = Frame {
@@ -150,15 +156,15 @@ fn a_point_that_an_earlier_build_wrote_drops_the_open_entries_before_it() {
             index: 40,
             term: 3,
             payload: one_of_three().conf.encode().into(),
-            ..frames::of_reset(GROUP, 0)
+            ..frames::of_reset(RAFT_GROUP, 0)
         };
-        recovered.log.journal().append([vec![point], frames::of_write(GROUP, &ready)].concat());
+        recovered.log.journal().append([vec![point], frames::of_write(RAFT_GROUP, &ready)].concat());
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let restored = recovered.groups[0].restored.clone().expect("nothing is damaged");
+        let restored = recovered.raft_groups[0].restored.clone().expect("nothing is damaged");
         assert_eq!((restored.last, restored.entries.len()), ((Index(40), Term(3)), 0));
         recovered.log.close();
         writer.await.expect("sound");
@@ -171,7 +177,8 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let log =
+            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
         let (ready, image) = snapshot(40);
         backend.world().fail_next(DiskOp::Sync, "super");
         let error = recovered.log.install(&log, 1, &ready, image.clone(), &Quiet).await;
@@ -188,10 +195,10 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
 #[test]
 fn a_reference_that_this_build_cannot_read_is_refused_with_a_sentence() {
     run(&MemWorld::new(), 1, |_| async move {
-        let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(GROUP, 0) };
+        let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(RAFT_GROUP, 0) };
         let mut survey = Survey::new(&Quiet);
-        survey.group(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
-        let error = survey.after_group().await.expect_err("this build cannot read them");
+        survey.on_write(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
+        let error = survey.after_write().await.expect_err("this build cannot read them");
         assert!(
             error.code == Code::Unsupported && error.message.contains("start a newer version"),
             "{error}"
@@ -209,8 +216,9 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
             let log = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory").log;
             let running = log.clone();
             let writer = backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await });
-            let group = log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-            log.write(&group, 1, &write(0..20, 11));
+            let raft_group =
+                log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+            log.write(&raft_group, 1, &write(0..20, 11));
             log.take_on(Feature::Cluster).await.expect("space");
             log.close();
             writer.await.expect("sound");
@@ -222,8 +230,8 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
             let (ready, image) = snapshot(40);
             // Three parts of it go ahead.
             let image = Image { machine: vec![7; 1_800_000].into(), ..image };
-            let group = log.group(GROUP).expect("it is there");
-            log.install(&group, 1, &ready, image, &Quiet).await.expect("space");
+            let raft_group = log.raft_group(RAFT_GROUP).expect("it is there");
+            log.install(&raft_group, 1, &ready, image, &Quiet).await.expect("space");
             backend.sleep(Duration::from_millis(20)).await;
         };
         let machine = MemMachine::new(world.clone(), cut).stop_after(Duration::from_micros(cut * 250));
@@ -232,8 +240,9 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
         let (tell, told) = mpsc::channel();
         run(&world, 2, move |backend| async move {
             let recovered = recover(&backend, small_files(), &mut Quiet).await.expect("a sound directory");
-            let restored = recovered.groups[0].restored.clone().expect("nothing is damaged");
-            tell.send((restored, recovered.groups[0].log.state().machine.len())).expect("the test waits");
+            let restored = recovered.raft_groups[0].restored.clone().expect("nothing is damaged");
+            tell.send((restored, recovered.raft_groups[0].log.state().machine.len()))
+                .expect("the test waits");
         });
         let (restored, machine_bytes) = told.recv().expect("it was told");
         match restored.applied {

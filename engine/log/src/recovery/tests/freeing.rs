@@ -31,8 +31,8 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
-            let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-            let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+            let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+            let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
             shard.write(&log, 1, &write(0..20, 4));
             next_file(&backend, shard, &filler).await;
             // The log is shorter than it was, and all of it is committed.
@@ -48,9 +48,9 @@ fn a_file_is_free_once_what_replaces_its_open_entries_is_committed_also_after_a_
         });
         run(&world, 2, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let group = &recovered.groups[0];
-            assert_eq!(group.log.high_watermark(), Offset(6));
-            assert_eq!(group.restored.as_ref().expect("nothing is damaged").last, (Index(7), Term(2)));
+            let raft_group = &recovered.raft_groups[0];
+            assert_eq!(raft_group.log.high_watermark(), Offset(6));
+            assert_eq!(raft_group.restored.as_ref().expect("nothing is damaged").last, (Index(7), Term(2)));
             freeing(&backend, &recovered.log);
             assert_eq!(freed(&backend, &recovered.log).await, 1);
             recovered.log.close();
@@ -65,8 +65,8 @@ fn a_file_with_open_entries_is_free_once_they_are_applied() {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..5, 1));
         next_file(&backend, shard, &filler).await;
         freeing(&backend, shard);
@@ -87,8 +87,8 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         // Open entries in two files, replaced from the first one on in a third.
         shard.write(&log, 1, &write(0..10, 4));
         next_file(&backend, shard, &filler).await;
@@ -105,7 +105,7 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let restored = recovered.groups[0].restored.as_ref().expect("nothing is missing");
+        let restored = recovered.raft_groups[0].restored.as_ref().expect("nothing is missing");
         assert_eq!(
             (restored.start.index, restored.entries.clone()),
             (Index(4), replaced(2, 3..5, 4).entries)
@@ -119,20 +119,20 @@ fn what_a_freed_file_had_of_a_replaced_suffix_is_not_missed() {
 struct Lonely(RefCell<Vec<Entry>>);
 
 impl LogEvents for Lonely {
-    fn durable(&self, _: &[(GroupId, u64)]) {}
+    fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(group)
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(raft_group)
     }
 
-    fn open_entries(&self, group: GroupId) -> Option<Vec<Entry>> {
-        (group == GROUP).then(|| self.0.borrow().clone())
+    fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
+        (raft_group == RAFT_GROUP).then(|| self.0.borrow().clone())
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
-        Quiet.roll_limits(group)
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
+        Quiet.roll_limits(raft_group)
     }
 }
 
@@ -143,8 +143,8 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
-        let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         shard.write(&log, 1, &write(0..20, 4));
         (0..3).for_each(|offset| shard.apply(&log, &entry(offset)));
         let lonely = Rc::new(Lonely(RefCell::new(write(3..20, 4).entries)));
@@ -166,10 +166,10 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        let restored = group.restored.as_ref().expect("nothing is missing");
+        let raft_group = &recovered.raft_groups[0];
+        let restored = raft_group.restored.as_ref().expect("nothing is missing");
         let open = [write(3..10, 4).entries, replaced(2, 10..12, 4).entries].concat();
-        assert_eq!((group.log.high_watermark(), restored.applied), (Offset(3), Index(4)));
+        assert_eq!((raft_group.log.high_watermark(), restored.applied), (Offset(3), Index(4)));
         assert_eq!((restored.entries.clone(), restored.hard_state.term), (open, Term(2)));
         recovered.log.close();
         writer.await.expect("sound");
@@ -180,17 +180,17 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
 struct Spreading(Cell<usize>);
 
 impl LogEvents for Spreading {
-    fn durable(&self, _: &[(GroupId, u64)]) {}
+    fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(group)
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         self.0.set(self.0.get() + 1);
-        Quiet.roll_limits(group)
+        Quiet.roll_limits(raft_group)
     }
 }
 
@@ -205,8 +205,8 @@ fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_an
             let writing = shard.clone();
             let writer = backend.spawn(async move { writing.run_writer(Rc::new(Quiet)).await });
             let create = |number: u32| {
-                let group = GroupId(GROUP.0 + u64::from(number));
-                shard.create_group(group, TOPIC, PartitionNumber(number), REPLICA, birth())
+                let raft_group = RaftGroupId(RAFT_GROUP.0 + u64::from(number));
+                shard.create_raft_group(raft_group, TOPIC, PartitionNumber(number), REPLICA, birth())
             };
             let large = entry_of(0, &[7; 40_000]);
             for log in (0..50).map(create) {

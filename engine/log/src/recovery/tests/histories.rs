@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::Sender;
 
-const GROUPS: u64 = 3;
+const RAFT_GROUPS: u64 = 3;
 const SEEDS: u64 = 60;
 
 /// A small deterministic source of chance.
@@ -62,7 +62,7 @@ impl Model {
     }
 }
 
-type Models = BTreeMap<GroupId, Model>;
+type Models = BTreeMap<RaftGroupId, Model>;
 
 /// What the test is told while the history runs: the models before a step, and how many steps are durable.
 enum Told {
@@ -77,20 +77,20 @@ struct Ear {
 }
 
 impl LogEvents for Ear {
-    fn durable(&self, readys: &[(GroupId, u64)]) {
+    fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         let newest = readys.iter().map(|(_, number)| *number).max().unwrap_or_default();
         self.durable.set(self.durable.get().max(newest));
         self.tell.send(Told::Durable(self.durable.get())).expect("the test waits");
     }
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(group)
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
-        Quiet.roll_limits(group)
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
+        Quiet.roll_limits(raft_group)
     }
 }
 
@@ -101,7 +101,7 @@ struct History {
     ear: Rc<Ear>,
     models: Models,
     /// Committed entries and the step that made them durable here: only then are they applied.
-    committed: VecDeque<(u64, GroupId, Entry)>,
+    committed: VecDeque<(u64, RaftGroupId, Entry)>,
     steps: u64,
     replicas: u64,
 }
@@ -115,30 +115,30 @@ impl History {
     }
 
     async fn apply(&mut self, all: bool) {
-        while let Some((number, group, entry)) = self.committed.pop_front() {
+        while let Some((number, raft_group, entry)) = self.committed.pop_front() {
             while self.ear.durable.get() < number {
                 if !all {
-                    return self.committed.push_front((number, group, entry));
+                    return self.committed.push_front((number, raft_group, entry));
                 }
                 self.backend.sleep(Duration::from_micros(20)).await;
             }
-            self.log.apply(&self.log.group(group).expect("it is there"), &entry);
+            self.log.apply(&self.log.raft_group(raft_group).expect("it is there"), &entry);
         }
     }
 
-    fn create(&mut self, group: GroupId) {
+    fn create(&mut self, raft_group: RaftGroupId) {
         self.replicas += 1;
         let model = Model::of_replica(self.replicas);
         let start = Point { conf: model.conf(), ..birth() };
-        self.models.insert(group, model);
+        self.models.insert(raft_group, model);
         self.begin();
-        let number = PartitionNumber(group.0 as u32);
-        self.log.create_group(group, TOPIC, number, ReplicaId(self.replicas), start);
+        let number = PartitionNumber(raft_group.0 as u32);
+        self.log.create_raft_group(raft_group, TOPIC, number, ReplicaId(self.replicas), start);
     }
 
     /// A Ready: entries from an index on, which may replace others, and how far all is committed.
-    fn write(&mut self, group: GroupId, chance: &mut Chance) {
-        let model = self.models.get_mut(&group).expect("it is there");
+    fn write(&mut self, raft_group: RaftGroupId, chance: &mut Chance) {
+        let model = self.models.get_mut(&raft_group).expect("it is there");
         let (before, mut first) = (model.committed(), model.log.len());
         let replaces = chance.below(3) == 0;
         if replaces {
@@ -161,13 +161,13 @@ impl History {
             must_sync: true,
         };
         let number = self.begin();
-        self.log.write(&self.log.group(group).expect("it is there"), number, &write);
-        self.committed.extend(newly.into_iter().map(|entry| (number, group, entry)));
+        self.log.write(&self.log.raft_group(raft_group).expect("it is there"), number, &write);
+        self.committed.extend(newly.into_iter().map(|entry| (number, raft_group, entry)));
     }
 
-    async fn install(&mut self, group: GroupId, chance: &mut Chance) {
+    async fn install(&mut self, raft_group: RaftGroupId, chance: &mut Chance) {
         self.apply(true).await;
-        let model = self.models.get_mut(&group).expect("it is there");
+        let model = self.models.get_mut(&raft_group).expect("it is there");
         let ahead = 1 + chance.below(20);
         let offset = model.begin.1.0 + model.committed() as u64 + chance.below(ahead + 1);
         let (index, term) = (Index(model.hard_state.commit.0 + ahead), Term(model.hard_state.term.0 + 1));
@@ -185,16 +185,16 @@ impl History {
         let machine = vec![7; if chance.below(3) == 0 { 1_200_000 } else { 10 }].into();
         let image = Image { next_offset: Offset(offset), machine, ..Image::default() };
         let number = self.begin();
-        let log = self.log.group(group).expect("it is there");
+        let log = self.log.raft_group(raft_group).expect("it is there");
         self.log.install(&log, number, &write, image, &*self.ear).await.expect("space");
     }
 
     /// A replica goes: its files only once the journal durably says so.
-    async fn remove(&mut self, log: &Rc<GroupLog<MemBackend>>) {
+    async fn remove(&mut self, log: &Rc<RaftGroupLog<MemBackend>>) {
         self.apply(true).await;
-        self.models.remove(&log.group());
+        self.models.remove(&log.raft_group());
         self.begin();
-        self.log.remove_group(log.group());
+        self.log.remove_raft_group(log.raft_group());
         log.segments().expect("a partition").retire().await;
         let number = log.state().partition;
         self.log.discard_partition(TOPIC, number).await.expect("deletes");
@@ -204,17 +204,17 @@ impl History {
 
     async fn step(&mut self, chance: &mut Chance) {
         self.apply(false).await;
-        let group = GroupId(GROUP.0 + chance.below(GROUPS));
-        let there = self.log.group(group);
+        let raft_group = RaftGroupId(RAFT_GROUP.0 + chance.below(RAFT_GROUPS));
+        let there = self.log.raft_group(raft_group);
         match (chance.below(20), there) {
-            (_, None) => self.create(group),
+            (_, None) => self.create(raft_group),
             (0, Some(log)) => self.remove(&log).await,
-            (1 | 2, Some(_)) => self.install(group, chance).await,
+            (1 | 2, Some(_)) => self.install(raft_group, chance).await,
             (3..=6, Some(log)) => {
                 self.apply(chance.below(2) == 0).await;
                 self.log.checkpoint(&log, &*self.ear).await.expect("space");
             }
-            _ => self.write(group, chance),
+            _ => self.write(raft_group, chance),
         }
         if chance.below(2) == 0 {
             self.backend.sleep(Duration::from_micros(chance.below(400))).await;
@@ -253,12 +253,16 @@ async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
 }
 
 /// What was found, in the model's words; the log's beginning is the model's to say.
-async fn found(backend: &MemBackend, group: &RecoveredGroup<MemBackend>, models: &Models) -> Option<Model> {
-    let restored = group.restored.as_ref().expect("nothing is damaged");
+async fn found(
+    backend: &MemBackend,
+    raft_group: &RecoveredRaftGroup<MemBackend>,
+    models: &Models,
+) -> Option<Model> {
+    let restored = raft_group.restored.as_ref().expect("nothing is damaged");
     assert_eq!(restored.check(), Ok(()));
-    let model = models.get(&group.log.group())?;
-    let (begin, end) = (model.begin, group.log.high_watermark());
-    let segments = group.log.segments().expect("a partition");
+    let model = models.get(&raft_group.log.raft_group())?;
+    let (begin, end) = (model.begin, raft_group.log.high_watermark());
+    let segments = raft_group.log.segments().expect("a partition");
     let budget = ReadBudget::new(1 << 20, 1 << 17);
     let mut log = Vec::new();
     while begin.1.0 + (log.len() as u64) < end.0 {
@@ -276,7 +280,7 @@ async fn found(backend: &MemBackend, group: &RecoveredGroup<MemBackend>, models:
         }
     }
     log.extend(restored.entries.iter().cloned());
-    Some(Model { replica: group.log.state().replica, hard_state: restored.hard_state, begin, log })
+    Some(Model { replica: raft_group.log.state().replica, hard_state: restored.hard_state, begin, log })
 }
 
 #[test]
@@ -307,19 +311,21 @@ fn any_history_that_is_cut_off_comes_back_as_a_plain_model_says() {
                 let mut told = Vec::new();
                 for (step, models) in models.iter().enumerate().skip(durable) {
                     let mut here = Models::new();
-                    for group in &recovered.groups {
-                        if let Some(model) = found(&backend, group, models).await {
-                            here.insert(group.log.group(), model);
+                    for raft_group in &recovered.raft_groups {
+                        if let Some(model) = found(&backend, raft_group, models).await {
+                            here.insert(raft_group.log.raft_group(), model);
                         }
                     }
-                    if here == *models && here.len() == recovered.groups.len() {
+                    if here == *models && here.len() == recovered.raft_groups.len() {
                         told.push(step);
                     }
                 }
-                let groups =
-                    recovered.groups.iter().map(|group| (group.log.group(), group.log.state().clone()));
+                let raft_groups = recovered
+                    .raft_groups
+                    .iter()
+                    .map(|raft_group| (raft_group.log.raft_group(), raft_group.log.state().clone()));
                 let found =
-                    groups.map(|(id, state)| (id, state.replica, state.hard_state, state.next_offset));
+                    raft_groups.map(|(id, state)| (id, state.replica, state.hard_state, state.next_offset));
                 let last = models.last().expect("the first is empty").iter();
                 let last =
                     last.map(|(id, model)| (id, model.replica, model.hard_state, model.begin, model.last()));

@@ -36,21 +36,21 @@ fn is_there(world: &MemWorld, base_offset: u64) -> bool {
 
 /// Hears which Readys are durable.
 #[derive(Default)]
-struct Ear(RefCell<Vec<(GroupId, u64)>>);
+struct Ear(RefCell<Vec<(RaftGroupId, u64)>>);
 
 impl LogEvents for Ear {
-    fn durable(&self, readys: &[(GroupId, u64)]) {
+    fn durable(&self, readys: &[(RaftGroupId, u64)]) {
         self.0.borrow_mut().extend(readys);
     }
 
-    fn machine_snapshot(&self, group: GroupId) -> Option<Bytes> {
-        Quiet.machine_snapshot(group)
+    fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+        Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: GroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
-    fn roll_limits(&self, group: GroupId) -> RollLimits {
-        Quiet.roll_limits(group)
+    fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
+        Quiet.roll_limits(raft_group)
     }
 }
 
@@ -58,7 +58,7 @@ impl LogEvents for Ear {
 struct Rig {
     backend: MemBackend,
     shard: Rc<ShardLog<MemBackend>>,
-    log: Rc<GroupLog<MemBackend>>,
+    log: Rc<RaftGroupLog<MemBackend>>,
     ear: Rc<Ear>,
     /// What was durable and not known to be committed at the start.
     open: Vec<Entry>,
@@ -81,13 +81,16 @@ impl Rig {
     }
 
     async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<Point>) -> Rig {
-        let Recovered { log: shard, groups, .. } =
+        let Recovered { log: shard, raft_groups, .. } =
             recover(backend, spec, &mut Quiet).await.expect("it opens");
         let log = match start {
-            Some(start) => shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
-            None => groups[0].log.clone(),
+            Some(start) => shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start),
+            None => raft_groups[0].log.clone(),
         };
-        let open = groups.first().and_then(|group| group.restored.clone()).map(|restored| restored.entries);
+        let open = raft_groups
+            .first()
+            .and_then(|raft_group| raft_group.restored.clone())
+            .map(|restored| restored.entries);
         let (ear, failure) = (Rc::new(Ear::default()), Rc::new(Cell::new(None)));
         let (writer, events, failed) = (shard.clone(), ear.clone(), failure.clone());
         drop(
@@ -121,7 +124,7 @@ impl Rig {
     }
 
     fn is_acked(&self, number: u64) -> bool {
-        self.ear.0.borrow().contains(&(GROUP, number))
+        self.ear.0.borrow().contains(&(RAFT_GROUP, number))
     }
 
     /// Batches are durable, and not committed.
@@ -133,7 +136,7 @@ impl Rig {
 
     async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
-        self.segments().spread(&self.backend, true, Quiet.roll_limits(GROUP)).await.expect("space");
+        self.segments().spread(&self.backend, true, Quiet.roll_limits(RAFT_GROUP)).await.expect("space");
     }
 
     /// Batches are durable, committed and spread, one after the other.
@@ -243,11 +246,11 @@ fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_the
 fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
     run(&MemWorld::new(), 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
-        let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let number = rig.send(1, vec![large(1, 2)]);
         rig.shard.write(&small, 1, &write(0..1, 1));
         rig.shard.written().await;
-        assert_eq!(rig.ear.0.borrow()[2..], [(OTHER, 1), (GROUP, number)]);
+        assert_eq!(rig.ear.0.borrow()[2..], [(OTHER, 1), (RAFT_GROUP, number)]);
     });
 }
 

@@ -11,19 +11,19 @@ fn entries(term: u32, offsets: std::ops::Range<u64>) -> Vec<Entry> {
 }
 
 /// What a group writes in one life and what recovery makes of it in the next.
-fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredGroup<MemBackend>) + Send + 'static) {
+fn comes_back(writes: Vec<Write>, judge: impl FnOnce(&RecoveredRaftGroup<MemBackend>) + Send + 'static) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         (1..).zip(&writes).for_each(|(number, write)| recovered.log.write(&log, number, write));
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        judge(&recovered.groups[0]);
+        judge(&recovered.raft_groups[0]);
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -38,14 +38,14 @@ fn a_sound_group_has_its_vote_its_terms_and_its_uncommitted_tail_again() {
         written(vote(2, 7, 4), entries(2, 3..6)),
         written(vote(3, 9, 6), entries(3, 6..8)),
     ];
-    comes_back(writes, |group| {
-        let restored = group.restored.clone().expect("nothing is damaged");
+    comes_back(writes, |raft_group| {
+        let restored = raft_group.restored.clone().expect("nothing is damaged");
         assert_eq!(restored.hard_state, vote(3, 9, 6).expect("one"));
         assert_eq!((restored.start.index, restored.start.term), (Index(6), Term(2)));
         assert_eq!(restored.entries, [entries(2, 5..6), entries(3, 6..8)].concat());
         assert_eq!(restored.terms, [(Index(6), Term(2)), (Index(8), Term(3))]);
         assert_eq!(restored.check(), Ok(()));
-        let state = group.log.state();
+        let state = raft_group.log.state();
         assert_eq!(state.epochs, [(Term(1), Offset(0)), (Term(2), Offset(3))]);
         assert_eq!((state.next_offset, state.damaged), (Offset(5), None));
     });
@@ -57,7 +57,7 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
@@ -71,11 +71,11 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        let restored = group.restored.clone().expect("nothing is damaged");
+        let raft_group = &recovered.raft_groups[0];
+        let restored = raft_group.restored.clone().expect("nothing is damaged");
         assert_eq!((restored.start.index, restored.last), (Index(9), (Index(10), Term(1))));
-        assert_eq!((group.log.log_start(), group.log.high_watermark()), (Offset(3), Offset(7)));
-        let segments = group.log.segments().expect("a partition");
+        assert_eq!((raft_group.log.log_start(), raft_group.log.high_watermark()), (Offset(3), Offset(7)));
+        let segments = raft_group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
         let read = segments.read(&backend, &budget, Offset(3), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (3..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
@@ -85,7 +85,7 @@ fn a_checkpoint_and_what_is_behind_it_come_back_as_one_log() {
     });
 }
 
-pub(super) const OTHER: GroupId = GroupId(GROUP.0 + 1);
+pub(super) const OTHER: RaftGroupId = RaftGroupId(RAFT_GROUP.0 + 1);
 /// A hard state, a batch and a write's directory, as the journal numbers them.
 const VOTE: u8 = 5;
 pub(super) const BATCH: u8 = 1;
@@ -101,15 +101,18 @@ enum Then {
 }
 
 /// Hits the frames of these kinds, groups and terms in the first journal file, each searched for behind the one before.
-pub(super) fn strike(world: &MemWorld, hit: &[(u8, GroupId, u32)]) {
+pub(super) fn strike(world: &MemWorld, hit: &[(u8, RaftGroupId, u32)]) {
     let path = spec().journal_spec().dir.join("J0000");
     let file = world.read_file(&path).expect("there");
     let mut at = 0;
-    for (kind, group, term) in hit {
+    for (kind, raft_group, term) in hit {
         let is_it = |at: &usize| {
-            let (kind, group, term) = ([b'L', b'F', 1, *kind], group.0.to_le_bytes(), term.to_le_bytes());
+            let (kind, raft_group, term) =
+                ([b'L', b'F', 1, *kind], raft_group.0.to_le_bytes(), term.to_le_bytes());
             let frame = &file[*at..];
-            frame[4..].starts_with(&kind) && frame[32..].starts_with(&group) && frame[48..].starts_with(&term)
+            frame[4..].starts_with(&kind)
+                && frame[32..].starts_with(&raft_group)
+                && frame[48..].starts_with(&term)
         };
         at = (at..file.len() - 64).step_by(8).find(is_it).expect("it was written");
         world.corrupt(&path, at as u64 + 40, 1).expect("there");
@@ -117,13 +120,13 @@ pub(super) fn strike(world: &MemWorld, hit: &[(u8, GroupId, u32)]) {
 }
 
 /// Two groups write by turns, one write each; then frames are hit. Gives the damage of both, and whether a group that nobody knows may have been lost.
-fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bool) {
+fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2], bool) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let one = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let other = recovered.log.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let one = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let written = |hard_state, entries| Write { point: None, hard_state, entries, must_sync: true };
         let mut writes = vec![
             (&one, written(vote(1, 7, 4), entries(1, 0..3))),
@@ -151,8 +154,9 @@ fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bo
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
         let damaged =
-            [0, 1].map(|at: usize| recovered.groups[at].log.damaged().map(|damaged| damaged.from.0));
-        let unknown = recovered.traces.lost(GroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
+            [0, 1].map(|at: usize| recovered.raft_groups[at].log.damaged().map(|damaged| damaged.from.0));
+        let unknown =
+            recovered.traces.lost(RaftGroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
         told.send((damaged, unknown)).expect("the test waits");
         recovered.log.close();
         writer.await.expect("sound");
@@ -162,7 +166,7 @@ fn after_a_blow(then: Then, hit: &[(u8, GroupId, u32)]) -> ([Option<u64>; 2], bo
 
 #[test]
 fn damage_in_the_journal_stops_the_groups_that_it_may_have_hit_and_no_other() {
-    let vote = [(VOTE, GROUP, 2)];
+    let vote = [(VOTE, RAFT_GROUP, 2)];
     assert_eq!(after_a_blow(Then::Nothing, &[]), ([None, None], false));
     assert_eq!(after_a_blow(Then::Nothing, &vote), ([Some(3), None], false), "a vote is lost");
     assert_eq!(after_a_blow(Then::Vote, &vote), ([None, None], false), "a newer one is there");
@@ -171,7 +175,7 @@ fn damage_in_the_journal_stops_the_groups_that_it_may_have_hit_and_no_other() {
         ([None, Some(3)], false),
         "entries are lost"
     );
-    let nameless = [(BATCH, OTHER, 2), (DIRECTORY, GroupId(0), 0)];
+    let nameless = [(BATCH, OTHER, 2), (DIRECTORY, RaftGroupId(0), 0)];
     for then in [Then::Nothing, Then::Vote] {
         assert_eq!(after_a_blow(then, &nameless), ([Some(3), Some(3)], true), "nobody knows whose they were");
     }
@@ -193,8 +197,8 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let one = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let other = recovered.log.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let one = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         for (number, from) in (1..).zip((0..RECORDS).step_by(AT_ONCE as usize)) {
             let entries: Vec<Entry> = (from..from + AT_ONCE).map(large).collect();
             for log in [&one, &other] {
@@ -211,13 +215,14 @@ fn recovery_holds_no_more_in_memory_than_service_and_every_record_is_there_once(
         let held = recovered.log.stats().cached_bytes;
         let write_bytes = AT_ONCE as usize * large(0).data.len();
         assert!(held <= spec().limits.cache_bytes + write_bytes, "{held} bytes are in memory");
-        let cached =
-            |group: &RecoveredGroup<MemBackend>| group.log.segments().expect("a partition").cached_bytes();
-        assert_eq!(held, recovered.groups.iter().map(cached).sum::<usize>(), "what is there is counted");
+        let cached = |raft_group: &RecoveredRaftGroup<MemBackend>| {
+            raft_group.log.segments().expect("a partition").cached_bytes()
+        };
+        assert_eq!(held, recovered.raft_groups.iter().map(cached).sum::<usize>(), "what is there is counted");
         assert!(held > 0, "the newest are");
         let expected: Vec<u8> = (0..RECORDS).flat_map(|offset| large(offset).data.to_vec()).collect();
-        for group in &recovered.groups {
-            let segments = group.log.segments().expect("a partition");
+        for raft_group in &recovered.raft_groups {
+            let segments = raft_group.log.segments().expect("a partition");
             let budget = ReadBudget::new(1 << 20, 1 << 17);
             let mut read: Vec<u8> = Vec::new();
             while read.len() < expected.len() {
@@ -239,7 +244,7 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..5, 6));
         recovered.log.close();
         writer.await.expect("sound");
@@ -249,15 +254,15 @@ fn a_file_with_records_of_a_recovered_group_is_freed_only_behind_a_new_checkpoin
         let events: Rc<dyn LogEvents> = Rc::new(Quiet);
         assert!(recovered.log.free_oldest(&events).await.expect("space"));
         // The next file that is begun says that the first is gone.
-        let other = recovered.log.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let other = recovered.log.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         recovered.log.checkpoint(&other, &Large(10 << 20)).await.expect("space");
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 3, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.groups.len(), 2);
-        assert_eq!(recovered.groups[0].log.high_watermark(), Offset(5));
+        assert_eq!(recovered.raft_groups.len(), 2);
+        assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(5));
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -269,7 +274,7 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.write(&log, 1, &write(0..3, 4));
         // As if the disk had swallowed a write.
         recovered.log.write(&log, 2, &write(5..7, 8));
@@ -278,20 +283,20 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
     });
     run(&world, 2, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        assert!(group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(5) }));
-        group.log.accept_loss();
-        recovered.log.checkpoint(&group.log, &Quiet).await.expect("space");
+        let raft_group = &recovered.raft_groups[0];
+        assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(5) }));
+        raft_group.log.accept_loss();
+        recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
         recovered.log.close();
         writer.await.expect("sound");
     });
     run(&world, 3, |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        assert_eq!(group.restored.as_ref().expect("it leads again").last, (Index(8), Term(1)));
-        assert_eq!(group.log.high_watermark(), Offset(7));
-        let segments = group.log.segments().expect("a partition");
+        let raft_group = &recovered.raft_groups[0];
+        assert_eq!(raft_group.restored.as_ref().expect("it leads again").last, (Index(8), Term(1)));
+        assert_eq!(raft_group.log.high_watermark(), Offset(7));
+        let segments = raft_group.log.segments().expect("a partition");
         let budget = ReadBudget::new(1 << 20, 1 << 17);
         let read = segments.read(&backend, &budget, Offset(0), Offset(7), 1 << 20).await.expect("intact");
         let expected: Vec<u8> = (0..3).chain(5..7).flat_map(|offset| entry(offset).data.to_vec()).collect();
@@ -305,7 +310,7 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
 pub(super) async fn next_file(
     backend: &MemBackend,
     log: &ShardLog<MemBackend>,
-    filler: &Rc<GroupLog<MemBackend>>,
+    filler: &Rc<RaftGroupLog<MemBackend>>,
 ) {
     let before = log.journal().current_seq();
     while log.journal().current_seq() == before {
@@ -317,13 +322,13 @@ pub(super) async fn next_file(
 #[test]
 fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_they_are_freed() {
     let world = MemWorld::new();
-    let needed = |log: &GroupLog<MemBackend>| [1, 2, 3, 4].map(|file| log.needs(file));
+    let needed = |log: &RaftGroupLog<MemBackend>| [1, 2, 3, 4].map(|file| log.needs(file));
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
-        let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let take = |number, offsets: std::ops::Range<u64>| {
             shard.write(&log, number, &write(offsets.clone(), offsets.end + 1));
             offsets.for_each(|offset| shard.apply(&log, &entry(offset)));
@@ -341,7 +346,7 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
     for seed in [2, 3] {
         run(&world, seed, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let log = &recovered.groups[0].log;
+            let log = &recovered.raft_groups[0].log;
             assert_eq!(log.high_watermark(), Offset(5));
             if seed == 2 {
                 assert_eq!(needed(log), [false, true, true, true]);
@@ -351,7 +356,7 @@ fn a_group_needs_the_same_journal_files_after_a_restart_and_loses_nothing_when_t
                 assert!(recovered.log.free_oldest(&events).await.expect("space"));
             }
             // The header of the next file says that the others are free.
-            let filler = recovered.groups[1].log.clone();
+            let filler = recovered.raft_groups[1].log.clone();
             next_file(&backend, &recovered.log, &filler).await;
             recovered.log.close();
             writer.await.expect("sound");
@@ -365,7 +370,7 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, _writer) = opened(&backend).await;
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, birth());
         recovered.log.checkpoint(&log, &Large(10 << 20)).await.expect("space");
         while recovered.log.journal().stats().frames < 4 {
             backend.sleep(Duration::from_micros(50)).await;
@@ -375,10 +380,10 @@ fn a_checkpoint_that_a_crash_cut_off_is_none_and_does_not_spoil_the_next() {
     for (seed, before, after) in [(2, 0, 6 << 20), (3, 6 << 20, 0)] {
         run(&world, seed, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            let log = recovered.groups[0].log.clone();
+            let log = recovered.raft_groups[0].log.clone();
             assert_eq!(log.state().machine.len(), before);
             assert!(
-                recovered.traces.lost(GroupId(GROUP.0 - 1), REPLICA, false).is_some(),
+                recovered.traces.lost(RaftGroupId(RAFT_GROUP.0 - 1), REPLICA, false).is_some(),
                 "older groups were born"
             );
             recovered.log.checkpoint(&log, &Large(after)).await.expect("space");
@@ -397,7 +402,7 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
             let start = Point { conf: Conf::of_voters(voters), ..birth() };
-            let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+            let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
             recovered.log.write(&log, 1, &write(0..5, 4));
             let data = Bytes::copy_from_slice(&2_u64.to_le_bytes());
             let trim = Entry { index: Index(7), term: Term(1), kind: EntryKind::Command, data };
@@ -408,7 +413,7 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
         });
         run(&world, 2, move |backend| async move {
             let found = inspect(&backend, spec(), &mut Quiet).await.expect("a sound directory");
-            let log = &found.groups[0];
+            let log = &found.raft_groups[0];
             assert_eq!((log.high_watermark(), log.log_start()), (Offset(end), Offset(log_start)));
         });
     }

@@ -17,7 +17,7 @@ fn ready(term: u32, offsets: std::ops::Range<u64>, commit: u64) -> Write {
 fn comes_back(
     writes: Vec<Write>,
     (over_files, checkpoint): (bool, usize),
-    judge: impl Fn(&RecoveredGroup<MemBackend>) + Copy + Send + 'static,
+    judge: impl Fn(&RecoveredRaftGroup<MemBackend>) + Copy + Send + 'static,
 ) {
     let world = MemWorld::new();
     run(&world, 1, move |backend| async move {
@@ -25,8 +25,8 @@ fn comes_back(
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
-        let log = shard.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
-        let filler = shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+        let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let mut entries: Vec<Entry> = Vec::new();
         for (number, write) in (1..).zip(&writes) {
             shard.write(&log, number as u64, write);
@@ -53,17 +53,17 @@ fn comes_back(
     for seed in [2, 3] {
         run(&world, seed, move |backend| async move {
             let (recovered, writer) = opened(&backend).await;
-            judge(&recovered.groups[0]);
+            judge(&recovered.raft_groups[0]);
             recovered.log.close();
             writer.await.expect("sound");
         });
     }
 }
 
-fn state(group: &RecoveredGroup<MemBackend>) -> (HardState, Vec<Entry>, Offset) {
-    let restored = group.restored.clone().expect("nothing is damaged");
+fn state(raft_group: &RecoveredRaftGroup<MemBackend>) -> (HardState, Vec<Entry>, Offset) {
+    let restored = raft_group.restored.clone().expect("nothing is damaged");
     assert_eq!(restored.check(), Ok(()));
-    (restored.hard_state, restored.entries, group.log.high_watermark())
+    (restored.hard_state, restored.entries, raft_group.log.high_watermark())
 }
 
 #[test]
@@ -79,10 +79,13 @@ fn a_suffix_that_was_replaced_again_and_again_never_rises_again() {
     };
     for over_files in [false, true] {
         for checkpoint in 0..=4 {
-            comes_back(writes(), (over_files, checkpoint), |group| {
-                assert_eq!(state(group), (ready(4, 0..0, 9).hard_state.expect("one"), vec![], Offset(8)));
+            comes_back(writes(), (over_files, checkpoint), |raft_group| {
+                assert_eq!(
+                    state(raft_group),
+                    (ready(4, 0..0, 9).hard_state.expect("one"), vec![], Offset(8))
+                );
                 let epochs = [(Term(1), Offset(0)), (Term(3), Offset(5)), (Term(4), Offset(6))];
-                assert_eq!(group.log.state().epochs, epochs);
+                assert_eq!(raft_group.log.state().epochs, epochs);
             });
         }
     }
@@ -92,20 +95,20 @@ fn a_suffix_that_was_replaced_again_and_again_never_rises_again() {
 fn what_was_cut_off_does_not_rise_again_when_the_other_voters_have_left() {
     let mut leaving = ready(2, 5..8, 9);
     leaving.entries[2] = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..leaving.entries[2].clone() };
-    comes_back(vec![ready(1, 0..20, 4), leaving], (false, 2), |group| {
-        assert_eq!(state(group), (ready(2, 0..0, 9).hard_state.expect("one"), vec![], Offset(7)));
+    comes_back(vec![ready(1, 0..20, 4), leaving], (false, 2), |raft_group| {
+        assert_eq!(state(raft_group), (ready(2, 0..0, 9).hard_state.expect("one"), vec![], Offset(7)));
     });
 }
 
 #[test]
 fn an_open_tail_stays_open_until_a_hard_state_commits_it() {
-    comes_back(vec![ready(1, 0..5, 3), ready(2, 5..8, 3)], (false, 1), |group| {
+    comes_back(vec![ready(1, 0..5, 3), ready(2, 5..8, 3)], (false, 1), |raft_group| {
         let open = [ready(1, 2..5, 0).entries, ready(2, 5..8, 0).entries].concat();
-        assert_eq!(state(group), (ready(2, 0..0, 3).hard_state.expect("one"), open, Offset(2)));
+        assert_eq!(state(raft_group), (ready(2, 0..0, 3).hard_state.expect("one"), open, Offset(2)));
     });
-    comes_back(vec![ready(1, 0..5, 3), ready(2, 5..8, 3), ready(2, 0..0, 8)], (false, 1), |group| {
+    comes_back(vec![ready(1, 0..5, 3), ready(2, 5..8, 3), ready(2, 0..0, 8)], (false, 1), |raft_group| {
         assert_eq!(
-            state(group),
+            state(raft_group),
             (ready(2, 0..0, 8).hard_state.expect("one"), ready(2, 7..8, 0).entries, Offset(7))
         );
     });
@@ -119,7 +122,7 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
         let (recovered, writer) = opened(&backend).await;
         let checkpointer = backend.spawn(recovered.log.clone().run_checkpointer(Rc::new(Quiet)));
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         let change = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..entry(3) };
         let behind = Entry { index: Index(6), ..entry(3) };
         for (number, entries) in (1..).zip([write(0..3, 4).entries, vec![change], vec![behind]]) {
@@ -135,7 +138,7 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        assert_eq!(recovered.groups[0].log.high_watermark(), Offset(4));
+        assert_eq!(recovered.raft_groups[0].log.high_watermark(), Offset(4));
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -148,7 +151,7 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
-        let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+        let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         recovered.log.write(&log, 1, &ready(1, 0..10, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
         log.note_rot(Offset(2));
@@ -158,9 +161,12 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
     });
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let group = &recovered.groups[0];
-        assert!(group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!((group.log.high_watermark(), group.log.state().start.index), (Offset(5), Index(6)));
+        let raft_group = &recovered.raft_groups[0];
+        assert!(raft_group.restored.is_none(), "it neither leads nor votes");
+        assert_eq!(
+            (raft_group.log.high_watermark(), raft_group.log.state().start.index),
+            (Offset(5), Index(6))
+        );
         let events: Rc<dyn LogEvents> = Rc::new(Quiet);
         let (log, ended) = (recovered.log.clone(), Rc::new(std::cell::Cell::new(false)));
         let told = ended.clone();
@@ -175,23 +181,24 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
 #[test]
 fn entries_that_are_missing_below_the_commit_are_damage_and_nothing_behind_them_is_guessed() {
     // As if the disk had swallowed a write.
-    comes_back(vec![ready(1, 0..3, 4), ready(1, 5..9, 4)], (false, 0), |group| {
-        assert!(group.restored.is_none());
-        assert_eq!(group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(3) }));
-        assert_eq!(group.log.high_watermark(), Offset(3), "nobody said that the others are committed");
+    comes_back(vec![ready(1, 0..3, 4), ready(1, 5..9, 4)], (false, 0), |raft_group| {
+        assert!(raft_group.restored.is_none());
+        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(3) }));
+        assert_eq!(raft_group.log.high_watermark(), Offset(3), "nobody said that the others are committed");
     });
 }
 
 #[test]
 fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follows_them() {
-    for hit in [vec![(BATCH, GROUP, 2)], vec![(BATCH, GROUP, 2), (DIRECTORY, GroupId(0), 0)]] {
+    for hit in [vec![(BATCH, RAFT_GROUP, 2)], vec![(BATCH, RAFT_GROUP, 2), (DIRECTORY, RaftGroupId(0), 0)]] {
         for then_checkpoint in [false, true] {
             let world = MemWorld::new();
             run(&world, 1, move |backend| async move {
                 formatted(&backend).await;
                 let (recovered, writer) = opened(&backend).await;
                 let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
-                let log = recovered.log.create_group(GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
+                let log =
+                    recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
                 // Without the second write the first and the third look like one log.
                 for (number, write) in (1..).zip([ready(1, 0..6, 2), ready(2, 3..5, 2), ready(2, 5..6, 2)]) {
                     recovered.log.write(&log, number, &write);
@@ -208,7 +215,7 @@ fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follo
             strike(&world, &hit);
             run(&world, 2, move |backend| async move {
                 let (recovered, writer) = opened(&backend).await;
-                assert_eq!(recovered.groups[0].restored.is_some(), then_checkpoint);
+                assert_eq!(recovered.raft_groups[0].restored.is_some(), then_checkpoint);
                 recovered.log.close();
                 writer.await.expect("sound");
             });

@@ -8,7 +8,7 @@ use crate::metadata::reshape::Assignment;
 use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
 use crate::metadata::view::MetadataView;
 use flumen_model::node::limits::{MOVING_REPLICAS_MAX, REPLICAS_MAX};
-use flumen_model::{Code, Error, GroupId, Result, TopicId};
+use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,14 +77,14 @@ impl Metadata {
     /// Changes partitions, all or none. Those that were deleted meanwhile are passed over.
     pub(super) fn edit<T>(
         &mut self,
-        changes: &[(GroupId, T)],
+        changes: &[(RaftGroupId, T)],
         change: impl Fn(&mut Partition, &T, &mut Giver) -> Result<()>,
     ) -> Result<Outcome> {
         let view = self.view();
         let mut giver = Giver { next_replica: self.next_replica, ticket: view.version() + 1 };
         let mut topics: BTreeMap<TopicId, (&Topic, Topic)> = BTreeMap::new();
-        for (group, how) in changes {
-            let Some((old, partition)) = view.partition(*group) else { continue };
+        for (raft_group, how) in changes {
+            let Some((old, partition)) = view.partition(*raft_group) else { continue };
             let (_, new) = topics.entry(old.id).or_insert_with(|| (old, Topic::clone(old)));
             change(&mut new.partitions[partition.number.0 as usize], how, &mut giver)?;
         }
@@ -104,7 +104,7 @@ impl Metadata {
         Ok(outcome)
     }
 
-    pub(super) fn assign(&mut self, assignments: &[(GroupId, Assignment)]) -> Result<Outcome> {
+    pub(super) fn assign(&mut self, assignments: &[(RaftGroupId, Assignment)]) -> Result<Outcome> {
         let view = self.view();
         self.edit(assignments, |partition, Assignment { places, is_single }, giver| {
             view.check_places(partition, places)?;
@@ -114,7 +114,7 @@ impl Metadata {
         })
     }
 
-    pub(super) fn finish_moves(&mut self, done: &[(GroupId, u64)]) -> Result<Outcome> {
+    pub(super) fn finish_moves(&mut self, done: &[(RaftGroupId, u64)]) -> Result<Outcome> {
         self.edit(done, |partition, ticket, _| {
             if let Some(moving) = partition.moving.take_if(|moving| moving.ticket == *ticket) {
                 partition.retired.extend(partition.replicas.drain(moving.wanted..));
@@ -123,7 +123,7 @@ impl Metadata {
         })
     }
 
-    pub(super) fn discarded(&mut self, replicas: &[(GroupId, ReplicaId)]) -> Result<Outcome> {
+    pub(super) fn discarded(&mut self, replicas: &[(RaftGroupId, ReplicaId)]) -> Result<Outcome> {
         self.edit(replicas, |partition, id, _| {
             partition.retired.retain(|replica| replica.id != *id);
             Ok(())
@@ -137,7 +137,7 @@ impl Metadata {
         Ok(if **self.topic(id)? == topic { Outcome::Unchanged } else { self.put(topic) })
     }
 
-    pub(super) fn begin_again(&mut self, places: &[(GroupId, Place)]) -> Result<Outcome> {
+    pub(super) fn begin_again(&mut self, places: &[(RaftGroupId, Place)]) -> Result<Outcome> {
         let view = self.view();
         self.edit(places, |partition, place, giver| {
             view.check_places(partition, &[*place])?;

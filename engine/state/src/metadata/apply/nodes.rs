@@ -5,7 +5,7 @@ use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
 use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_sound};
 use crate::metadata::view::Birth;
 use flumen_model::node::limits::NODES_MAX;
-use flumen_model::{Code, Error, GroupId, NodeId, Result};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result};
 use std::sync::Arc;
 
 impl Metadata {
@@ -22,7 +22,7 @@ impl Metadata {
         let sound = (1..=NODES_MAX).contains(&members.len())
             && are_members(members, false)
             && (init.alone().is_some() || init.is_cluster())
-            && init.next_group >= GroupId::FIRST_DATA
+            && init.next_raft_group >= RaftGroupId::FIRST_DATA
             && init.next_producer.0 >= 0
             && init.next_replica >= FIRST_DATA_REPLICA;
         if !sound {
@@ -31,7 +31,7 @@ impl Metadata {
                  and counters behind the reserved ids",
             ));
         }
-        self.next_group = init.next_group.0;
+        self.next_raft_group = init.next_raft_group.0;
         self.next_producer = init.next_producer.0;
         self.next_replica = init.next_replica.0;
         let tables = self.tables_mut();

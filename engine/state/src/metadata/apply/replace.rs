@@ -6,7 +6,7 @@ use super::moves::Giver;
 use super::{Metadata, Outcome, ids_used_up, invalid};
 use crate::metadata::node::{Member, Node};
 use crate::metadata::topic::{FirstReplicas, Partition, Topic};
-use flumen_model::{Code, Error, GroupId, NodeId, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -43,9 +43,9 @@ impl Metadata {
         Ok(self.put_node(node))
     }
 
-    pub(super) fn renew_replica(&mut self, group: GroupId, id: ReplicaId) -> Result<Outcome> {
+    pub(super) fn renew_replica(&mut self, raft_group: RaftGroupId, id: ReplicaId) -> Result<Outcome> {
         let view = self.view();
-        let Some((topic, partition)) = view.partition(group) else { return Ok(Outcome::Unchanged) };
+        let Some((topic, partition)) = view.partition(raft_group) else { return Ok(Outcome::Unchanged) };
         let (mut topic, number) = (Topic::clone(topic), partition.number.0 as usize);
         let Some(replica) = topic.partitions[number].replicas.iter_mut().find(|one| one.id == id) else {
             return Ok(Outcome::Unchanged);
@@ -106,10 +106,10 @@ impl Metadata {
     }
 
     /// The partitions that take room on a node.
-    pub(super) fn stored_on(&self, node: NodeId) -> Vec<(GroupId, ())> {
+    pub(super) fn stored_on(&self, node: NodeId) -> Vec<(RaftGroupId, ())> {
         let view = self.view();
         let there = view.partitions().filter(|one| one.stored().any(|replica| replica.node == node));
-        there.map(|partition| (partition.group, ())).collect()
+        there.map(|partition| (partition.raft_group, ())).collect()
     }
 
     /// What was still to be deleted there is gone with the disk.

@@ -7,7 +7,7 @@ use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{Birth, Tables};
 use crate::metadata::{FEATURE_MOVES, Metadata};
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
-use flumen_model::{GroupId, NodeId, ShardId, UnixMillis};
+use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) type Checked<T> = std::result::Result<T, &'static str>;
 pub(super) struct Restoring {
     state: Metadata,
     tables: Tables,
-    groups: BTreeSet<GroupId>,
+    raft_groups: BTreeSet<RaftGroupId>,
 }
 
 /// The nodes of version 1: the first one has everything; none before birth.
@@ -47,7 +47,7 @@ impl Restoring {
         let birth = Birth { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.born.get()) };
         let state = Metadata {
             applied: head.applied.get(),
-            next_group: head.next_group.get(),
+            next_raft_group: head.next_raft_group.get(),
             next_producer: head.next_producer.get(),
             next_replica: head.next_replica.get(),
             ..Metadata::default()
@@ -59,7 +59,7 @@ impl Restoring {
             nodes: Arc::new(nodes),
             ..Tables::default()
         };
-        Ok(Restoring { state, tables, groups: BTreeSet::new() })
+        Ok(Restoring { state, tables, raft_groups: BTreeSet::new() })
     }
 
     pub(super) fn shape(
@@ -81,9 +81,14 @@ impl Restoring {
 
     /// A group is given once, by the counter, and has its replicas on different shards that are there; the first `wanted` on
     /// different nodes.
-    fn group(&mut self, group: GroupId, places: &[(NodeId, ShardId)], wanted: usize) -> Checked<()> {
-        let given = group >= GroupId::FIRST_DATA && group.0 < self.state.next_group;
-        if !given || !self.groups.insert(group) {
+    fn raft_group(
+        &mut self,
+        raft_group: RaftGroupId,
+        places: &[(NodeId, ShardId)],
+        wanted: usize,
+    ) -> Checked<()> {
+        let given = raft_group >= RaftGroupId::FIRST_DATA && raft_group.0 < self.state.next_raft_group;
+        if !given || !self.raft_groups.insert(raft_group) {
             return Err("a group was given twice or never");
         }
         let is_there = |&(node, shard): &_| {
@@ -110,7 +115,7 @@ impl Restoring {
                 return Err("a partition has a replica that was never given");
             }
             let places: Vec<_> = partition.stored().map(Replica::place).collect();
-            self.group(partition.group, &places, partition.wanted().len())?;
+            self.raft_group(partition.raft_group, &places, partition.wanted().len())?;
             self.state.loads.add(partition);
         }
         if self.tables.topics.last_key() >= Some(&topic.id) || self.tables.names.get(&topic.name).is_some() {
@@ -122,9 +127,13 @@ impl Restoring {
 
     pub(super) fn tombstone(&mut self, tombstone: Tombstone) -> Checked<()> {
         // The replicas of a group stand together, as they did in the partition.
-        for replicas in tombstone.replicas.chunk_by(|one, next| one.group == next.group) {
+        for replicas in tombstone.replicas.chunk_by(|one, next| one.raft_group == next.raft_group) {
             let places: Vec<_> = replicas.iter().map(|replica| (replica.node, replica.shard)).collect();
-            self.group(replicas[0].group, &places, if self.tables.has_moves() { 1 } else { places.len() })?;
+            self.raft_group(
+                replicas[0].raft_group,
+                &places,
+                if self.tables.has_moves() { 1 } else { places.len() },
+            )?;
             places.into_iter().for_each(|(node, shard)| self.state.loads.hold(node, shard));
         }
         let newest = self.tables.tombstones.last_key();
@@ -140,12 +149,13 @@ impl Restoring {
         let Restoring { mut state, tables, .. } = self;
         let sound = match tables.birth {
             Some(_) => {
-                state.next_group >= GroupId::FIRST_DATA.0
+                state.next_raft_group >= RaftGroupId::FIRST_DATA.0
                     && state.next_producer >= 0
                     && state.next_replica >= FIRST_DATA_REPLICA.0
             }
             None => {
-                (state.next_group, state.next_producer, state.next_replica, tables.version) == (0, 0, 0, 0)
+                (state.next_raft_group, state.next_producer, state.next_replica, tables.version)
+                    == (0, 0, 0, 0)
             }
         };
         if !sound {

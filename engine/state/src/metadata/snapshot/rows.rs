@@ -8,7 +8,7 @@ use crate::metadata::topic::{FirstReplicas, Move, Partition, Replica, Replicas, 
 use bytes::{BufMut, BytesMut};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
-use flumen_model::{Code, GroupId, NodeId, PartitionNumber, Result, ShardId, UnixMillis};
+use flumen_model::{Code, NodeId, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -16,7 +16,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct PartitionRow {
-    group: U64,
+    raft_group: U64,
     leader_epoch_base: U32,
     /// In version 1 the shard of its one replica. Later each replica has its own, and this is how many there were at first.
     shard_or_first: U16,
@@ -26,7 +26,7 @@ struct PartitionRow {
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct UnpurgedRow {
-    group: U64,
+    raft_group: U64,
     shard: U16,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn put_topic(out: &mut BytesMut, topic: &Topic, version: u16) {
     put_count(out, topic.partitions.len());
     for partition in &topic.partitions {
         let row = PartitionRow {
-            group: partition.group.0.into(),
+            raft_group: partition.raft_group.0.into(),
             leader_epoch_base: partition.leader_epoch_base.into(),
             shard_or_first: if version > 1 { partition.born.count } else { partition.shard().0 }.into(),
             replicas: (partition.replicas.len() as u16).into(),
@@ -147,7 +147,7 @@ fn read_partition(
     };
     Ok(Partition {
         number: PartitionNumber(number),
-        group: GroupId(row.group.get()),
+        raft_group: RaftGroupId(row.raft_group.get()),
         replicas,
         born,
         leader_epoch_base: row.leader_epoch_base.get(),
@@ -161,8 +161,8 @@ pub(super) fn put_tombstone(out: &mut BytesMut, tombstone: &Tombstone, version: 
     out.put_slice(tombstone.topic.0.as_bytes());
     put_string(out, tombstone.name.as_str());
     put_count(out, tombstone.replicas.len());
-    for Unpurged { group, node, shard } in &tombstone.replicas {
-        put_fixed(out, &UnpurgedRow { group: group.0.into(), shard: shard.0.into() });
+    for Unpurged { raft_group, node, shard } in &tombstone.replicas {
+        put_fixed(out, &UnpurgedRow { raft_group: raft_group.0.into(), shard: shard.0.into() });
         if version > 1 {
             out.put_u32_le(node.0);
         }
@@ -175,9 +175,9 @@ pub(super) fn read_tombstone(reader: &mut Reader<'_>, version: u16) -> Result<To
     let count = reader.count(size_of::<UnpurgedRow>())?;
     let replica = |reader: &mut Reader<'_>| {
         let row: &UnpurgedRow = reader.fixed()?;
-        let (group, shard) = (GroupId(row.group.get()), ShardId(row.shard.get()));
+        let (raft_group, shard) = (RaftGroupId(row.raft_group.get()), ShardId(row.shard.get()));
         let node = if version == 1 { NodeId::FIRST } else { NodeId(reader.u32()?) };
-        Ok(Unpurged { group, node, shard })
+        Ok(Unpurged { raft_group, node, shard })
     };
     let replicas = (0..count).map(|_| replica(reader)).collect::<Result<_>>()?;
     Ok(Tombstone { topic, name, replicas })

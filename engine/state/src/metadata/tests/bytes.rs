@@ -52,7 +52,7 @@ fn clustered() -> Vec<(Command, &'static str)> {
             "0d00 0100 03000000 000000000000000000000000000000d1",
         ),
         (
-            Command::RenewReplica { group: GroupId(17), replica: ReplicaId(18) },
+            Command::RenewReplica { raft_group: RaftGroupId(17), replica: ReplicaId(18) },
             "0e00 0100 1100000000000000 1200000000000000",
         ),
     ]
@@ -132,20 +132,20 @@ fn an_illegal_topic_name_is_refused() {
     let mut bytes = golden()[1].0.encode().to_vec();
     let at = bytes.windows(2).position(|two| two == b"ab").expect("the name");
     bytes[at] = b'/';
-    let mut group = Group::born(1);
-    assert_eq!(group.machine.apply(2, &bytes).expect_err("a slash").code, Code::InvalidName);
-    assert_eq!(group.machine.applied(), 2, "a refused command is applied all the same");
+    let mut raft_group = Group::born(1);
+    assert_eq!(raft_group.machine.apply(2, &bytes).expect_err("a slash").code, Code::InvalidName);
+    assert_eq!(raft_group.machine.applied(), 2, "a refused command is applied all the same");
 }
 
 /// A state with a topic, a grown topic and a tombstone.
 fn state() -> Metadata {
-    let mut group = Group::born(2);
+    let mut raft_group = Group::born(2);
     let command = CreateTopic { settings: settings(&[("retention.ms", "5")]), ..create("b", 1) };
-    group.run(Command::CreateTopic(command));
-    let gone = group.create("a", 1);
-    group.run(Command::DeleteTopic { topic: gone.id });
-    group.run(Command::AllocateProducers { count: 3 });
-    group.machine
+    raft_group.run(Command::CreateTopic(command));
+    let gone = raft_group.create("a", 1);
+    raft_group.run(Command::DeleteTopic { topic: gone.id });
+    raft_group.run(Command::AllocateProducers { count: 3 });
+    raft_group.machine
 }
 
 #[test]
@@ -162,18 +162,18 @@ fn a_snapshot_of_version_1_has_these_bytes() {
 
 /// Two nodes, one of which has spoken and is drained, away since, a topic on both, and one replica that is not purged.
 fn state_of_two() -> Metadata {
-    let mut group = Group { machine: Metadata::new(), index: 0 };
-    group.run(Command::Init(Init::cluster(DIRECTORY, vec![member(1, 1), member(2, 2)], UnixMillis(5))));
+    let mut raft_group = Group { machine: Metadata::new(), index: 0 };
+    raft_group.run(Command::Init(Init::cluster(DIRECTORY, vec![member(1, 1), member(2, 2)], UnixMillis(5))));
     let mut said = announcement(2);
     said.addresses.kafka = vec![address("c", 3)];
-    group.run(Command::Announce(said));
-    group.run(Command::SetNodeState { node: NodeId(2), state: NodeState::Draining });
-    group.run(Command::SetAway { node: NodeId(2), away: true });
-    group.create_replicated("b", 1, 2).expect("two nodes give two replicas");
-    let gone = group.create("a", 1);
-    group.run(Command::DeleteTopic { topic: gone.id });
-    group.run(Command::PurgeDone { topic: gone.id, node: NodeId(1), shard: ShardId(0) });
-    group.machine
+    raft_group.run(Command::Announce(said));
+    raft_group.run(Command::SetNodeState { node: NodeId(2), state: NodeState::Draining });
+    raft_group.run(Command::SetAway { node: NodeId(2), away: true });
+    raft_group.create_replicated("b", 1, 2).expect("two nodes give two replicas");
+    let gone = raft_group.create("a", 1);
+    raft_group.run(Command::DeleteTopic { topic: gone.id });
+    raft_group.run(Command::PurgeDone { topic: gone.id, node: NodeId(1), shard: ShardId(0) });
+    raft_group.machine
 }
 
 #[test]

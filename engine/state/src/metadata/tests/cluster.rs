@@ -37,9 +37,9 @@ pub(super) fn announcement(id: u32) -> Announcement {
 
 impl Group {
     pub(super) fn cluster(nodes: u32, shards: u16) -> Group {
-        let mut group = Group { machine: Metadata::new(), index: 0 };
-        assert_eq!(group.run(birth(members(nodes, shards))), Outcome::Born);
-        group
+        let mut raft_group = Group { machine: Metadata::new(), index: 0 };
+        assert_eq!(raft_group.run(birth(members(nodes, shards))), Outcome::Born);
+        raft_group
     }
 
     /// Creates a topic as Kafka's clients ask for it.
@@ -57,8 +57,8 @@ impl Group {
 
 #[test]
 fn a_cluster_is_born_with_its_first_members() {
-    let group = Group::cluster(3, 2);
-    let view = group.machine.view();
+    let raft_group = Group::cluster(3, 2);
+    let view = raft_group.machine.view();
     assert!(view.is_cluster());
     let known: Vec<_> = view.nodes().iter().map(|node| (node.id.0, node.directory, node.shards)).collect();
     let told: Vec<_> = members(3, 2).iter().map(|one| (one.id.0, one.directory, one.shards)).collect();
@@ -70,9 +70,9 @@ fn a_cluster_is_born_with_its_first_members() {
 
 #[test]
 fn a_node_that_is_alone_is_node_1_and_has_everything() {
-    let mut group = Group::born(2);
-    group.create("orders", 2);
-    let view = group.machine.view();
+    let mut raft_group = Group::born(2);
+    raft_group.create("orders", 2);
+    let view = raft_group.machine.view();
     let [node] = view.nodes() else { panic!("one node") };
     assert_eq!((node.id, node.directory, node.shards), (NodeId::FIRST, DIRECTORY, 2));
     assert!(!view.is_cluster() && view.batch_bytes_max().is_none());
@@ -81,8 +81,8 @@ fn a_node_that_is_alone_is_node_1_and_has_everything() {
 
 #[test]
 fn the_birth_of_a_cluster_may_be_repeated_but_not_changed() {
-    let mut group = Group::cluster(3, 2);
-    assert_eq!(group.run(birth(members(3, 2))), Outcome::Unchanged);
+    let mut raft_group = Group::cluster(3, 2);
+    assert_eq!(raft_group.run(birth(members(3, 2))), Outcome::Unchanged);
     let wiped = Member { directory: Uuid::from_u128(9), ..member(2, 2) };
     for other in [
         birth(members(4, 2)),
@@ -91,7 +91,7 @@ fn the_birth_of_a_cluster_may_be_repeated_but_not_changed() {
         // A node that was formed into another cluster.
         Command::Init(Init::cluster(NODE, members(3, 2), UnixMillis(5))),
     ] {
-        assert_eq!(group.refused(other).code, Code::InvalidRequest);
+        assert_eq!(raft_group.refused(other).code, Code::InvalidRequest);
     }
     let mut alone = Group::born(2);
     assert_eq!(alone.refused(birth(members(3, 2))).code, Code::InvalidRequest, "it grows in another way");
@@ -112,39 +112,43 @@ fn members_are_numbered_from_1_and_have_a_directory_each() {
         birth(members(129, 1)),
         Command::Init(without_feature),
     ] {
-        let mut group = Group { machine: Metadata::new(), index: 0 };
-        assert_eq!(group.refused(bad).code, Code::InvalidRequest);
+        let mut raft_group = Group { machine: Metadata::new(), index: 0 };
+        assert_eq!(raft_group.refused(bad).code, Code::InvalidRequest);
     }
 }
 
 #[test]
 fn a_node_that_says_at_every_start_what_it_said_before_changes_nothing() {
-    let mut group = Group::cluster(3, 2);
-    assert_eq!(group.run(Command::Announce(announcement(2))), Outcome::Node);
-    let view = group.machine.view();
+    let mut raft_group = Group::cluster(3, 2);
+    assert_eq!(raft_group.run(Command::Announce(announcement(2))), Outcome::Node);
+    let view = raft_group.machine.view();
     let node = view.node(NodeId(2)).expect("node 2");
     assert_eq!((node.rack.as_str(), &node.addresses), ("r1", &Some(announcement(2).addresses)));
-    assert_eq!(group.run(Command::Announce(announcement(2))), Outcome::Unchanged);
-    assert_eq!(group.machine.view().version(), view.version(), "nobody is told again");
+    assert_eq!(raft_group.run(Command::Announce(announcement(2))), Outcome::Unchanged);
+    assert_eq!(raft_group.machine.view().version(), view.version(), "nobody is told again");
     let moved = Addresses { native: address("elsewhere", 9), ..announcement(2).addresses };
-    group.run(Command::Announce(Announcement { addresses: moved.clone(), ..announcement(2) }));
-    assert_eq!(group.machine.view().node(NodeId(2)).expect("node 2").addresses, Some(moved));
-    assert!(group.machine.view().node(NodeId(1)).expect("node 1").addresses.is_none());
+    raft_group.run(Command::Announce(Announcement { addresses: moved.clone(), ..announcement(2) }));
+    assert_eq!(raft_group.machine.view().node(NodeId(2)).expect("node 2").addresses, Some(moved));
+    assert!(raft_group.machine.view().node(NodeId(1)).expect("node 1").addresses.is_none());
 }
 
 #[test]
 fn a_wiped_disk_does_not_take_over_its_old_number() {
-    let mut group = Group::cluster(3, 2);
+    let mut raft_group = Group::cluster(3, 2);
     let directory = Uuid::from_u128(9);
-    let error = group.refused(Command::Announce(Announcement { directory, ..announcement(2) }));
+    let error = raft_group.refused(Command::Announce(Announcement { directory, ..announcement(2) }));
     assert_eq!(error.code, Code::InvalidRequest);
     assert!(error.message.contains("node 2") && error.message.contains(&directory.to_string()), "{error}");
-    assert_eq!(group.refused(Command::Announce(announcement(4))).code, Code::InvalidRequest, "a stranger");
+    assert_eq!(
+        raft_group.refused(Command::Announce(announcement(4))).code,
+        Code::InvalidRequest,
+        "a stranger"
+    );
 }
 
 #[test]
 fn addresses_that_nobody_could_use_are_refused() {
-    let mut group = Group::cluster(1, 1);
+    let mut raft_group = Group::cluster(1, 1);
     let said = announcement(1);
     let with = |addresses| Announcement { addresses, ..announcement(1) };
     for bad in [
@@ -155,53 +159,54 @@ fn addresses_that_nobody_could_use_are_refused() {
         Announcement { rack: "r".repeat(250), ..said.clone() },
         Announcement { batch_bytes_max: 0, ..said },
     ] {
-        assert_eq!(group.refused(Command::Announce(bad)).code, Code::InvalidRequest);
+        assert_eq!(raft_group.refused(Command::Announce(bad)).code, Code::InvalidRequest);
     }
 }
 
 #[test]
 fn a_node_that_is_alone_is_asked_for_nothing_that_older_releases_cannot_read() {
-    let mut group = Group::born(1);
-    let factor = group.machine.view().replication_factor(1);
+    let mut raft_group = Group::born(1);
+    let factor = raft_group.machine.view().replication_factor(1);
     assert_eq!(factor, Ok(ReplicationFactor::Cluster), "it keeps no difference between 1 and -1");
     let asked = CreateTopic { replication: ReplicationFactor::Asked(1), ..create("orders", 1) };
     let draining = Command::SetNodeState { node: NodeId::FIRST, state: NodeState::Draining };
     let announced = Announcement { directory: DIRECTORY, ..announcement(1) };
     for newer in [Command::CreateTopic(asked), draining, Command::Announce(announced)] {
-        assert_eq!(group.refused(newer).code, Code::InvalidRequest);
+        assert_eq!(raft_group.refused(newer).code, Code::InvalidRequest);
     }
-    assert_eq!(group.machine.snapshot()[..2], [1, 0]);
+    assert_eq!(raft_group.machine.snapshot()[..2], [1, 0]);
 }
 
 #[test]
 fn a_node_that_is_alone_becomes_a_cluster_with_all_that_it_has() {
-    let mut group = Group::born(2);
-    let topic = group.create("orders", 3);
-    let gone = group.create("gone", 1);
-    group.run(Command::DeleteTopic { topic: gone.id });
-    group.run(Command::FinalizeFeatures { features: FEATURE_CLUSTER });
-    let again = Metadata::restore(&group.machine.snapshot()).expect("its own bytes");
+    let mut raft_group = Group::born(2);
+    let topic = raft_group.create("orders", 3);
+    let gone = raft_group.create("gone", 1);
+    raft_group.run(Command::DeleteTopic { topic: gone.id });
+    raft_group.run(Command::FinalizeFeatures { features: FEATURE_CLUSTER });
+    let again = Metadata::restore(&raft_group.machine.snapshot()).expect("its own bytes");
     assert_eq!(again.snapshot()[..2], [2, 0]);
     assert_eq!(again.view().topic("orders"), Some(&topic));
     assert_eq!(again.view().unpurged_of(NodeId::FIRST, ShardId(1)).count(), 1);
-    assert_eq!(group.run(Command::Init(init(2))), Outcome::Unchanged, "as it says at each start");
-    group.run(Command::Announce(Announcement { directory: DIRECTORY, ..announcement(1) }));
-    assert_eq!(group.machine.view().batch_bytes_max(), Some(4097));
+    assert_eq!(raft_group.run(Command::Init(init(2))), Outcome::Unchanged, "as it says at each start");
+    raft_group.run(Command::Announce(Announcement { directory: DIRECTORY, ..announcement(1) }));
+    assert_eq!(raft_group.machine.view().batch_bytes_max(), Some(4097));
 }
 
 #[test]
 fn each_nodes_shard_purges_its_own_replicas_of_a_deleted_topic() {
-    let mut group = Group::cluster(3, 1);
-    let topic = group.create("orders", 2);
-    group.run(Command::DeleteTopic { topic: topic.id });
-    let left = |group: &Group, node| group.machine.view().unpurged_of(NodeId(node), ShardId(0)).count();
-    assert_eq!([1, 2, 3].map(|node| left(&group, node)), [2, 2, 2]);
+    let mut raft_group = Group::cluster(3, 1);
+    let topic = raft_group.create("orders", 2);
+    raft_group.run(Command::DeleteTopic { topic: topic.id });
+    let left =
+        |raft_group: &Group, node| raft_group.machine.view().unpurged_of(NodeId(node), ShardId(0)).count();
+    assert_eq!([1, 2, 3].map(|node| left(&raft_group, node)), [2, 2, 2]);
     let purge = |node| Command::PurgeDone { topic: topic.id, node: NodeId(node), shard: ShardId(0) };
-    assert_eq!(group.run(purge(2)), Outcome::Purged);
-    assert_eq!(group.run(purge(2)), Outcome::Unchanged);
-    assert_eq!([1, 2, 3].map(|node| left(&group, node)), [2, 0, 2]);
-    assert_eq!([1, 2].map(|node| group.machine.held_by(NodeId(node), ShardId(0))), [2, 0]);
-    group.run(purge(1));
-    group.run(purge(3));
-    assert_eq!(group.machine.view().tombstones().count(), 0);
+    assert_eq!(raft_group.run(purge(2)), Outcome::Purged);
+    assert_eq!(raft_group.run(purge(2)), Outcome::Unchanged);
+    assert_eq!([1, 2, 3].map(|node| left(&raft_group, node)), [2, 0, 2]);
+    assert_eq!([1, 2].map(|node| raft_group.machine.held_by(NodeId(node), ShardId(0))), [2, 0]);
+    raft_group.run(purge(1));
+    raft_group.run(purge(3));
+    assert_eq!(raft_group.machine.view().tombstones().count(), 0);
 }

@@ -92,7 +92,7 @@ fn command(state: &Metadata, step: &Step) -> Option<Command> {
 }
 
 /// What always holds. `next` is the first group that was not given before the command.
-fn check(state: &Metadata, next: GroupId) {
+fn check(state: &Metadata, next: RaftGroupId) {
     let view = state.view();
     let mut held = BTreeMap::new();
     for topic in view.topics() {
@@ -100,7 +100,7 @@ fn check(state: &Metadata, next: GroupId) {
         let replicas = topic.replication.replicas(view.nodes().len());
         for (number, partition) in topic.partitions.iter().enumerate() {
             assert_eq!(partition.number.0 as usize, number);
-            assert_eq!(view.partition(partition.group), Some((topic, partition)));
+            assert_eq!(view.partition(partition.raft_group), Some((topic, partition)));
             let nodes: BTreeSet<_> = partition.replicas.iter().map(|replica| replica.node).collect();
             assert_eq!((nodes.len(), partition.replicas.len()), (replicas, replicas), "on different nodes");
             for replica in &partition.replicas {
@@ -119,7 +119,7 @@ fn check(state: &Metadata, next: GroupId) {
         }
     }
     assert!(held.is_empty(), "replicas lie on shards that are there");
-    assert!(view.next_group() >= next, "no group is given twice");
+    assert!(view.next_raft_group() >= next, "no group is given twice");
 }
 
 proptest! {
@@ -142,7 +142,7 @@ proptest! {
             prop_assert_eq!(replica.snapshot(), restarted.snapshot());
             prop_assert_eq!(&replica.loads, &restarted.loads);
             prop_assert_eq!(replica.snapshot()[0], 1 + u8::from(replica.view().is_cluster()));
-            check(&replica, before.next_group());
+            check(&replica, before.next_raft_group());
             if applied.is_err() {
                 prop_assert_eq!(replica.view().version(), before.version());
             }

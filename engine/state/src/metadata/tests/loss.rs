@@ -4,8 +4,8 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-fn standing(group: &Group, away: &[u32]) -> Standing {
-    group.machine.view().standing(|node| !away.contains(&node.0))
+fn standing(raft_group: &Group, away: &[u32]) -> Standing {
+    raft_group.machine.view().standing(|node| !away.contains(&node.0))
 }
 
 /// How many partitions stop with each node that is alive.
@@ -15,36 +15,36 @@ fn stop_with(standing: &Standing) -> Vec<(u32, usize)> {
 
 #[test]
 fn of_three_nodes_any_may_die_and_only_what_wished_for_one_replica_stops() {
-    let mut group = Group::cluster(3, 1);
-    group.create("orders", 6);
-    group.create_replicated("one", 3, 1).expect("three nodes give it");
-    let all = standing(&group, &[]);
+    let mut raft_group = Group::cluster(3, 1);
+    raft_group.create("orders", 6);
+    raft_group.create_replicated("one", 3, 1).expect("three nodes give it");
+    let all = standing(&raft_group, &[]);
     assert_eq!((all.stopped, all.single_by_wish, all.replicas_missing), (0, 3, 0));
     assert_eq!(stop_with(&all), [(1, 1), (2, 1), (3, 1)]);
-    let two = standing(&group, &[2]);
+    let two = standing(&raft_group, &[2]);
     assert_eq!((two.stopped, two.single_by_wish, two.replicas_missing), (1, 3, 7));
     assert_eq!(stop_with(&two), [(1, 7), (3, 7)], "the next one stops everything that it has a part in");
-    let one = standing(&group, &[2, 3]);
+    let one = standing(&raft_group, &[2, 3]);
     assert_eq!((one.stopped, one.replicas_missing, stop_with(&one)), (8, 14, vec![(1, 1)]));
 }
 
 #[test]
 fn of_two_nodes_everything_stops_with_the_first_and_nothing_with_the_second() {
-    let mut group = Group::cluster(2, 1);
-    group.create("orders", 4);
-    assert_eq!(stop_with(&standing(&group, &[])), [(1, 4), (2, 0)]);
-    let copy_away = standing(&group, &[2]);
+    let mut raft_group = Group::cluster(2, 1);
+    raft_group.create("orders", 4);
+    assert_eq!(stop_with(&standing(&raft_group, &[])), [(1, 4), (2, 0)]);
+    let copy_away = standing(&raft_group, &[2]);
     assert_eq!((copy_away.stopped, copy_away.replicas_missing), (0, 4));
-    assert_eq!(standing(&group, &[1]).stopped, 4);
+    assert_eq!(standing(&raft_group, &[1]).stopped, 4);
 }
 
 #[test]
 fn a_node_that_is_alone_misses_nothing_and_wishes_for_nothing_less() {
-    let mut group = Group::born(2);
-    group.create("orders", 4);
+    let mut raft_group = Group::born(2);
+    raft_group.create("orders", 4);
     let stop_with = BTreeMap::from([(NodeId::FIRST, 4)]);
     assert_eq!(
-        standing(&group, &[]),
+        standing(&raft_group, &[]),
         Standing { lost_with: stop_with.clone(), stop_with, ..Standing::default() }
     );
 }
@@ -56,13 +56,13 @@ proptest! {
         topics in prop::collection::vec((1..6_u32, prop_oneof![Just(1_i16), Just(-1)]), 0..6),
         away in prop::collection::vec(1..7_u32, 0..4),
     ) {
-        let mut group = Group::cluster(nodes, 2);
+        let mut raft_group = Group::cluster(nodes, 2);
         for (number, (partitions, asked)) in topics.into_iter().enumerate() {
-            group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
+            raft_group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
         }
-        let now = standing(&group, &away);
+        let now = standing(&raft_group, &away);
         for (node, partitions) in stop_with(&now) {
-            let then = standing(&group, &[&away[..], &[node]].concat());
+            let then = standing(&raft_group, &[&away[..], &[node]].concat());
             prop_assert_eq!(then.stopped, now.stopped + partitions);
         }
     }

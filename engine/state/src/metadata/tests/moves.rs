@@ -9,9 +9,9 @@ fn join(machine: u32, number: u32, shards: u16) -> Reshape {
     Reshape::Join(Join { member, peers: address("new", machine as u16), takes_share: true })
 }
 
-fn assign(group: GroupId, nodes: &[u32]) -> Reshape {
+fn assign(raft_group: RaftGroupId, nodes: &[u32]) -> Reshape {
     let places = nodes.iter().map(|node| (NodeId(*node), ShardId(0))).collect();
-    Reshape::Assign(vec![(group, Assignment { places, is_single: Some(nodes.len() == 1) })])
+    Reshape::Assign(vec![(raft_group, Assignment { places, is_single: Some(nodes.len() == 1) })])
 }
 
 fn nodes(replicas: &[Replica]) -> Vec<u32> {
@@ -24,24 +24,24 @@ fn set(node: u32, state: NodeState) -> Command {
 
 impl Group {
     fn with_moves(nodes: u32, shards: u16) -> Group {
-        let mut group = Group::cluster(nodes, shards);
-        group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
-        group
+        let mut raft_group = Group::cluster(nodes, shards);
+        raft_group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
+        raft_group
     }
 
     /// Five nodes, and a partition on the first three.
-    fn with_partition() -> (Group, GroupId) {
-        let mut group = Group::with_moves(3, 1);
-        let id = group.create("orders", 1).partitions[0].group;
-        group.run(assign(id, &[1, 2, 3]).into());
+    fn with_partition() -> (Group, RaftGroupId) {
+        let mut raft_group = Group::with_moves(3, 1);
+        let id = raft_group.create("orders", 1).partitions[0].raft_group;
+        raft_group.run(assign(id, &[1, 2, 3]).into());
         for node in [4, 5] {
-            group.run(join(node, 0, 1).into());
-            group.run(Command::Announce(Announcement { batch_bytes_max: 4096, ..announcement(node) }));
+            raft_group.run(join(node, 0, 1).into());
+            raft_group.run(Command::Announce(Announcement { batch_bytes_max: 4096, ..announcement(node) }));
         }
-        (group, id)
+        (raft_group, id)
     }
 
-    fn partition(&self, id: GroupId) -> Partition {
+    fn partition(&self, id: RaftGroupId) -> Partition {
         self.machine.view().partition(id).expect("it is there").1.clone()
     }
 
@@ -49,7 +49,7 @@ impl Group {
     fn finish(&self) -> Command {
         let view = self.machine.view();
         Reshape::FinishMoves(
-            view.partitions().filter_map(|one| Some((one.group, one.moving.as_ref()?.ticket))).collect(),
+            view.partitions().filter_map(|one| Some((one.raft_group, one.moving.as_ref()?.ticket))).collect(),
         )
         .into()
     }
@@ -57,59 +57,60 @@ impl Group {
 
 #[test]
 fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
-    let (mut group, id) = Group::with_partition();
-    assert_eq!(group.partition(id).moving, None, "another leader is no move");
-    group.run(assign(id, &[4, 2, 3]).into());
-    let late = group.finish();
-    group.run(assign(id, &[5, 1, 3]).into());
-    assert_eq!(group.run(late), Outcome::Unchanged);
-    assert_eq!(nodes(&group.partition(id).replicas), [5, 1, 3, 4, 2]);
-    group.run(group.finish());
-    let Partition { replicas, retired, .. } = group.partition(id);
+    let (mut raft_group, id) = Group::with_partition();
+    assert_eq!(raft_group.partition(id).moving, None, "another leader is no move");
+    raft_group.run(assign(id, &[4, 2, 3]).into());
+    let late = raft_group.finish();
+    raft_group.run(assign(id, &[5, 1, 3]).into());
+    assert_eq!(raft_group.run(late), Outcome::Unchanged);
+    assert_eq!(nodes(&raft_group.partition(id).replicas), [5, 1, 3, 4, 2]);
+    raft_group.run(raft_group.finish());
+    let Partition { replicas, retired, .. } = raft_group.partition(id);
     assert_eq!((nodes(&replicas), nodes(&retired)), (vec![5, 1, 3], vec![4, 2]));
 
     // Back before its files are gone: the word that they are must not be taken for the next one's.
-    group.run(assign(id, &[2, 1, 3]).into());
-    assert!(group.partition(id).replicas[0].id > retired[1].id);
-    group.run(assign(id, &[5, 1, 3]).into());
-    group.run(group.finish());
-    group.run(Reshape::Discarded(retired.iter().map(|replica| (id, replica.id)).collect()).into());
-    assert_eq!(nodes(&group.partition(id).retired), [2]);
+    raft_group.run(assign(id, &[2, 1, 3]).into());
+    assert!(raft_group.partition(id).replicas[0].id > retired[1].id);
+    raft_group.run(assign(id, &[5, 1, 3]).into());
+    raft_group.run(raft_group.finish());
+    raft_group.run(Reshape::Discarded(retired.iter().map(|replica| (id, replica.id)).collect()).into());
+    assert_eq!(nodes(&raft_group.partition(id).retired), [2]);
 }
 
 #[test]
 fn a_topic_that_is_deleted_on_its_way_is_purged_wherever_it_was() {
-    let (mut group, id) = Group::with_partition();
-    group.run(assign(id, &[4, 2, 3]).into());
-    group.run(group.finish());
-    group.run(assign(id, &[4, 5, 3]).into());
-    let (late, topic) = (group.finish(), group.machine.view().home(id).expect("it is there").topic);
-    group.run(Command::DeleteTopic { topic });
-    assert_eq!(group.run(late), Outcome::Unchanged);
-    assert!((1..=5).all(|node| group.machine.view().unpurged_of(NodeId(node), ShardId(0)).count() == 1));
+    let (mut raft_group, id) = Group::with_partition();
+    raft_group.run(assign(id, &[4, 2, 3]).into());
+    raft_group.run(raft_group.finish());
+    raft_group.run(assign(id, &[4, 5, 3]).into());
+    let (late, topic) =
+        (raft_group.finish(), raft_group.machine.view().partition_ref(id).expect("it is there").topic);
+    raft_group.run(Command::DeleteTopic { topic });
+    assert_eq!(raft_group.run(late), Outcome::Unchanged);
+    assert!((1..=5).all(|node| raft_group.machine.view().unpurged_of(NodeId(node), ShardId(0)).count() == 1));
 }
 
 #[test]
 fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_again() {
-    let (mut group, id) = Group::with_partition();
+    let (mut raft_group, id) = Group::with_partition();
     let remove = || Reshape::RemoveNode(NodeId(3)).into();
-    group.run(set(3, NodeState::Leaving));
-    group.run(assign(id, &[1, 2, 4]).into());
-    group.run(Reshape::SetVoters([1, 2, 4].map(NodeId).into()).into());
-    assert!(group.refused(remove()).message.contains("still needed"));
-    group.run(group.finish());
-    assert!(group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
-    assert_eq!((group.run(remove()), group.run(remove())), (Outcome::Reshaped, Outcome::Unchanged));
+    raft_group.run(set(3, NodeState::Leaving));
+    raft_group.run(assign(id, &[1, 2, 4]).into());
+    raft_group.run(Reshape::SetVoters([1, 2, 4].map(NodeId).into()).into());
+    assert!(raft_group.refused(remove()).message.contains("still needed"));
+    raft_group.run(raft_group.finish());
+    assert!(raft_group.refused(assign(id, &[1, 2, 3]).into()).message.contains("is leaving"));
+    assert_eq!((raft_group.run(remove()), raft_group.run(remove())), (Outcome::Reshaped, Outcome::Unchanged));
     for taken in [3, 4] {
-        assert!(group.refused(join(9, taken, 1).into()).message.contains("no number is given twice"));
+        assert!(raft_group.refused(join(9, taken, 1).into()).message.contains("no number is given twice"));
     }
     assert_eq!(
-        (group.run(join(9, 0, 1).into()), group.run(join(9, 0, 1).into())),
+        (raft_group.run(join(9, 0, 1).into()), raft_group.run(join(9, 0, 1).into())),
         (Outcome::Reshaped, Outcome::Unchanged)
     );
-    assert!(group.machine.view().nodes().iter().map(|node| node.id.0).eq([1, 2, 4, 5, 6]));
+    assert!(raft_group.machine.view().nodes().iter().map(|node| node.id.0).eq([1, 2, 4, 5, 6]));
     assert!(
-        group
+        raft_group
             .refused(Reshape::SetVoters([1, 2].map(NodeId).into()).into())
             .message
             .contains("two would stop")
@@ -118,27 +119,27 @@ fn a_node_goes_only_without_replicas_and_vote_and_its_number_is_never_given_agai
 
 #[test]
 fn nodes_that_the_others_never_reach_get_no_replica() {
-    let mut group = Group::with_moves(1, 1);
-    (2..=3).for_each(|node| drop(group.run(join(node, 0, 1).into())));
-    let alone = group.create("before", 1).partitions[0].clone();
+    let mut raft_group = Group::with_moves(1, 1);
+    (2..=3).for_each(|node| drop(raft_group.run(join(node, 0, 1).into())));
+    let alone = raft_group.create("before", 1).partitions[0].clone();
     assert_eq!(nodes(&alone.replicas), [1]);
-    assert!(group.refused(assign(alone.group, &[2]).into()).message.contains("has not heard"));
-    (2..=3).for_each(|node| drop(group.run(Command::Announce(announcement(node)))));
-    assert_eq!(group.create("after", 1).partitions[0].replicas.len(), 3);
+    assert!(raft_group.refused(assign(alone.raft_group, &[2]).into()).message.contains("has not heard"));
+    (2..=3).for_each(|node| drop(raft_group.run(Command::Announce(announcement(node)))));
+    assert_eq!(raft_group.create("after", 1).partitions[0].replicas.len(), 3);
 }
 
 #[test]
 fn nothing_changes_its_shape_before_all_nodes_can_read_that() {
-    let mut group = Group::cluster(3, 1);
+    let mut raft_group = Group::cluster(3, 1);
     for command in [join(4, 0, 1).into(), Reshape::Balance.into(), set(1, NodeState::Leaving)] {
-        assert!(group.refused(command).message.contains("finalize"));
+        assert!(raft_group.refused(command).message.contains("finalize"));
     }
 }
 
 #[test]
 fn the_bytes_of_moves_never_change() {
-    let (mut group, id) = Group::with_partition();
-    let topic = group.machine.view().home(id).expect("it is there").topic;
+    let (mut raft_group, id) = Group::with_partition();
+    let topic = raft_group.machine.view().partition_ref(id).expect("it is there").topic;
     let commands = [
         join(6, 300, 2),
         Reshape::SetVoters(vec![NodeId(2)]),
@@ -154,9 +155,9 @@ fn the_bytes_of_moves_never_change() {
         Reshape::RemoveNode(NodeId(5)),
     ]
     .map(Command::from);
-    group.run(set(5, NodeState::Lost));
-    commands.iter().for_each(|command| drop(group.run(command.clone())));
-    let all = commands.iter().map(Command::encode).chain([group.machine.snapshot()]);
+    raft_group.run(set(5, NodeState::Lost));
+    commands.iter().for_each(|command| drop(raft_group.run(command.clone())));
+    let all = commands.iter().map(Command::encode).chain([raft_group.machine.snapshot()]);
     let lines: String = all.map(|bytes| format!("{bytes:x}\n")).collect();
     assert_eq!(lines, include_str!("moves.hex"));
 }
@@ -166,28 +167,28 @@ proptest! {
     fn a_restart_changes_nothing_whatever_is_under_way(
         steps in prop::collection::vec((0..11_u8, 1..8_u32, prop::collection::vec((1..7_u32, 0..2_u16), 1..4)), 1..80),
     ) {
-        let mut group = Group::with_moves(3, 2);
+        let mut raft_group = Group::with_moves(3, 2);
         for (turn, (kind, node, places)) in (10..).zip(steps) {
             let places: Places = places.into_iter().map(|(node, shard)| (NodeId(node), ShardId(shard))).collect();
-            let _ = group.apply(drawn(&group, (turn, kind, node), places));
-            let restored = Metadata::restore(&group.machine.snapshot()).expect("its own bytes");
-            prop_assert_eq!(restored.snapshot(), group.machine.snapshot());
-            prop_assert_eq!(&restored.loads, &group.machine.loads);
+            let _ = raft_group.apply(drawn(&raft_group, (turn, kind, node), places));
+            let restored = Metadata::restore(&raft_group.machine.snapshot()).expect("its own bytes");
+            prop_assert_eq!(restored.snapshot(), raft_group.machine.snapshot());
+            prop_assert_eq!(&restored.loads, &raft_group.machine.loads);
         }
     }
 }
 
-fn drawn(group: &Group, (turn, kind, node): (u32, u8, u32), places: Places) -> Command {
-    let view = group.machine.view();
+fn drawn(raft_group: &Group, (turn, kind, node): (u32, u8, u32), places: Places) -> Command {
+    let view = raft_group.machine.view();
     let Some(topic) = view.topics().next() else {
         return Command::CreateTopic(create(&format!("t{turn}"), 2));
     };
-    let id = topic.partitions[node as usize % 2].group;
+    let id = topic.partitions[node as usize % 2].raft_group;
     match kind {
         0 => join(turn, 0, 2).into(),
         1 => set(node, [NodeState::Active, NodeState::Leaving, NodeState::Lost][places.len() - 1]),
         2 => Reshape::RemoveNode(NodeId(node)).into(),
-        3 => group.finish(),
+        3 => raft_group.finish(),
         4 => Reshape::BeginAgain(vec![(id, places[0])]).into(),
         5 => Command::ReplaceNode(Member { id: NodeId(node), ..member(turn, 1) }),
         7 => Command::Announce(Announcement {

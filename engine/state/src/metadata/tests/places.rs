@@ -34,15 +34,16 @@ fn the_number_of_replicas_is_what_the_cluster_can_give() {
     ];
     for (nodes, row) in table {
         for (asked, replicas) in row {
-            let mut group = Group::cluster(nodes, 1);
-            match group.create_replicated("orders", 1, asked) {
+            let mut raft_group = Group::cluster(nodes, 1);
+            match raft_group.create_replicated("orders", 1, asked) {
                 Ok(topic) => assert_eq!(topic.partitions[0].replicas.len(), replicas, "{asked} of {nodes}"),
                 Err(error) => {
                     assert_eq!((error.code.kafka(), replicas), (38, 0), "{asked} of {nodes}: {error}");
                 }
             }
             for never in [0, -2, i16::MIN, i16::MAX] {
-                let error = group.create_replicated("never", 1, never).expect_err("no number of replicas");
+                let error =
+                    raft_group.create_replicated("never", 1, never).expect_err("no number of replicas");
                 assert_eq!(error.code, Code::InvalidReplication);
             }
         }
@@ -51,10 +52,13 @@ fn the_number_of_replicas_is_what_the_cluster_can_give() {
 
 #[test]
 fn a_node_that_is_alone_takes_1_and_the_clusters_number_and_refuses_more() {
-    let mut group = Group::born(1);
-    assert!(group.create_replicated("one", 1, 1).is_ok() && group.create_replicated("any", 1, -1).is_ok());
+    let mut raft_group = Group::born(1);
+    assert!(
+        raft_group.create_replicated("one", 1, 1).is_ok()
+            && raft_group.create_replicated("any", 1, -1).is_ok()
+    );
     for more in [2, 3, 0] {
-        let error = group.create_replicated("more", 1, more).expect_err("there is one node");
+        let error = raft_group.create_replicated("more", 1, more).expect_err("there is one node");
         assert_eq!(error.code, Code::InvalidReplication);
         assert!(
             error.message.contains("factor of 1,") && error.message.ends_with(&format!(" {more}")),
@@ -65,39 +69,39 @@ fn a_node_that_is_alone_takes_1_and_the_clusters_number_and_refuses_more() {
 
 #[test]
 fn a_committed_number_of_replicas_is_checked_again() {
-    let mut group = Group::cluster(2, 1);
+    let mut raft_group = Group::cluster(2, 1);
     let command = CreateTopic { replication: ReplicationFactor::Asked(3), ..create("orders", 1) };
-    assert_eq!(group.refused(Command::CreateTopic(command)).code, Code::InvalidReplication);
+    assert_eq!(raft_group.refused(Command::CreateTopic(command)).code, Code::InvalidReplication);
 }
 
 #[test]
 fn a_topic_remembers_whether_it_follows_the_cluster() {
-    let mut group = Group::cluster(3, 1);
-    let asked = |group: &mut Group, name: &str, number| {
-        group.create_replicated(name, 1, number).expect("three nodes give it").replication
+    let mut raft_group = Group::cluster(3, 1);
+    let asked = |raft_group: &mut Group, name: &str, number| {
+        raft_group.create_replicated(name, 1, number).expect("three nodes give it").replication
     };
-    assert_eq!(asked(&mut group, "follows", -1), ReplicationFactor::Cluster);
-    assert_eq!(asked(&mut group, "one", 1), ReplicationFactor::Asked(1));
-    let again = Metadata::restore(&group.machine.snapshot()).expect("its own bytes").view();
+    assert_eq!(asked(&mut raft_group, "follows", -1), ReplicationFactor::Cluster);
+    assert_eq!(asked(&mut raft_group, "one", 1), ReplicationFactor::Asked(1));
+    let again = Metadata::restore(&raft_group.machine.snapshot()).expect("its own bytes").view();
     let of = |name| again.topic(name).expect("there").replication;
     assert_eq!((of("follows"), of("one")), (ReplicationFactor::Cluster, ReplicationFactor::Asked(1)));
 }
 
 #[test]
 fn new_partitions_have_as_many_replicas_as_the_topic_asked_for() {
-    let mut group = Group::cluster(3, 1);
+    let mut raft_group = Group::cluster(3, 1);
     for (name, asked, replicas) in [("one", 1, 1), ("all", -1, 3)] {
-        let topic = group.create_replicated(name, 1, asked).expect("three nodes give it");
-        let grown = topic_of(group.run(Group::add(topic.id, 4)));
+        let topic = raft_group.create_replicated(name, 1, asked).expect("three nodes give it");
+        let grown = topic_of(raft_group.run(Group::add(topic.id, 4)));
         assert!(grown.partitions.iter().all(|partition| partition.replicas.len() == replicas));
     }
 }
 
 #[test]
 fn of_two_nodes_the_first_votes_and_leads_and_the_other_has_copies() {
-    let mut group = Group::cluster(2, 1);
+    let mut raft_group = Group::cluster(2, 1);
     for (name, asked) in [("one", 1), ("two", 2)] {
-        let topic = group.create_replicated(name, 5, asked).expect("two nodes give it");
+        let topic = raft_group.create_replicated(name, 5, asked).expect("two nodes give it");
         assert!(topic.partitions.iter().all(|partition| match partition.voters() {
             [voter] => voter.node == NodeId::FIRST,
             _ => false,
@@ -110,36 +114,36 @@ fn of_two_nodes_the_first_votes_and_leads_and_the_other_has_copies() {
 #[test]
 fn new_partitions_go_to_nodes_that_are_there_while_there_are_enough() {
     let away = |node, away| Command::SetAway { node: NodeId(node), away };
-    let mut group = Group::cluster(4, 1);
-    group.run(away(2, true));
-    let topic = group.create("three-are-there", 6);
+    let mut raft_group = Group::cluster(4, 1);
+    raft_group.run(away(2, true));
+    let topic = raft_group.create("three-are-there", 6);
     assert!(topic.partitions.iter().all(|partition| partition.on(NodeId(2)).is_none()));
-    group.run(Command::SetNodeState { node: NodeId(3), state: NodeState::Draining });
-    let topic = group.create("one-of-them-shall-be-emptied", 6);
+    raft_group.run(Command::SetNodeState { node: NodeId(3), state: NodeState::Draining });
+    let topic = raft_group.create("one-of-them-shall-be-emptied", 6);
     assert!(topic.partitions.iter().all(|partition| partition.on(NodeId(2)).is_none()));
-    group.run(away(1, true));
-    let topic = group.create("two-are-there", 6);
+    raft_group.run(away(1, true));
+    let topic = raft_group.create("two-are-there", 6);
     for partition in &topic.partitions {
         assert_eq!(partition.replicas.len(), 3, "the number of replicas stays");
         assert!([3, 4].contains(&partition.replicas[0].node.0), "who is away leads nothing new");
     }
-    assert_eq!(group.run(away(1, true)), Outcome::Unchanged);
-    assert_eq!(group.run(away(1, false)), Outcome::Node);
-    assert!(!group.machine.view().node(NodeId(1)).expect("node 1").away);
+    assert_eq!(raft_group.run(away(1, true)), Outcome::Unchanged);
+    assert_eq!(raft_group.run(away(1, false)), Outcome::Node);
+    assert!(!raft_group.machine.view().node(NodeId(1)).expect("node 1").away);
 }
 
 #[test]
 fn topics_of_one_partition_do_not_all_begin_on_the_same_node() {
-    let mut group = Group::cluster(3, 2);
-    let topics: Vec<_> = (0..30).map(|number| group.create(&format!("topic-{number}"), 1)).collect();
+    let mut raft_group = Group::cluster(3, 2);
+    let topics: Vec<_> = (0..30).map(|number| raft_group.create(&format!("topic-{number}"), 1)).collect();
     let (leads, _) = counts(topics.iter().flat_map(|topic| &topic.partitions), 3);
     assert_eq!(leads, [10, 10, 10]);
 }
 
 #[test]
 fn every_two_nodes_share_partitions_so_that_a_lost_ones_load_falls_on_all() {
-    let mut group = Group::cluster(6, 4);
-    let topic = group.create("orders", 60);
+    let mut raft_group = Group::cluster(6, 4);
+    let topic = raft_group.create("orders", 60);
     let mut together = BTreeSet::new();
     for places in topic.partitions.iter().map(nodes_of) {
         together.extend(places.iter().flat_map(|one| places.iter().map(|other| (*one, *other))));
@@ -149,29 +153,29 @@ fn every_two_nodes_share_partitions_so_that_a_lost_ones_load_falls_on_all() {
 
 #[test]
 fn a_topic_is_spread_over_all_nodes_even_when_one_of_them_is_emptier() {
-    let mut group = Group::cluster(4, 2);
+    let mut raft_group = Group::cluster(4, 2);
     // Deletions leave node 4 with less than the others.
     let topics: Vec<_> = (0..40)
-        .map(|number| group.create_replicated(&format!("old-{number}"), 1, 1).expect("room"))
+        .map(|number| raft_group.create_replicated(&format!("old-{number}"), 1, 1).expect("room"))
         .collect();
     for topic in topics.iter().filter(|topic| nodes_of(&topic.partitions[0]) == [4]) {
-        group.run(Command::DeleteTopic { topic: topic.id });
+        raft_group.run(Command::DeleteTopic { topic: topic.id });
         for shard in 0..2 {
-            group.run(Command::PurgeDone { topic: topic.id, node: NodeId(4), shard: ShardId(shard) });
+            raft_group.run(Command::PurgeDone { topic: topic.id, node: NodeId(4), shard: ShardId(shard) });
         }
     }
-    let busy = group.create_replicated("busy", 8, 1).expect("room");
+    let busy = raft_group.create_replicated("busy", 8, 1).expect("room");
     assert_eq!(counts(&busy.partitions, 4).0, [2, 2, 2, 2]);
-    let next = group.create_replicated("next", 1, 1).expect("room");
+    let next = raft_group.create_replicated("next", 1, 1).expect("room");
     assert_eq!(nodes_of(&next.partitions[0]), [4], "what is left over goes where there is least");
 }
 
 #[test]
 fn a_topic_that_grows_goes_on_where_it_stopped() {
-    let mut group = Group::cluster(3, 2);
-    let mut topic = group.create("orders", 1);
+    let mut raft_group = Group::cluster(3, 2);
+    let mut topic = raft_group.create("orders", 1);
     for partitions in 2..=12 {
-        topic = topic_of(group.run(Group::add(topic.id, partitions)));
+        topic = topic_of(raft_group.run(Group::add(topic.id, partitions)));
         assert!(spread(&counts(&topic.partitions, 3).0) <= 1, "{partitions} partitions");
     }
 }
@@ -179,23 +183,26 @@ fn a_topic_that_grows_goes_on_where_it_stopped() {
 #[test]
 fn a_full_node_is_named_and_nothing_is_placed_by_halves() {
     let small = Member { shards: 1, ..cluster::member(3, 1) };
-    let mut group = Group { machine: Metadata::new(), index: 0 };
-    group.run(cluster::birth(vec![cluster::member(1, 4), cluster::member(2, 4), small]));
-    group.create("full", 100);
-    let error = group.refused(Command::CreateTopic(create("more", 1)));
+    let mut raft_group = Group { machine: Metadata::new(), index: 0 };
+    raft_group.run(cluster::birth(vec![cluster::member(1, 4), cluster::member(2, 4), small]));
+    raft_group.create("full", 100);
+    let error = raft_group.refused(Command::CreateTopic(create("more", 1)));
     assert_eq!(error.code, Code::LimitReached);
     assert!(error.message.contains("node 3 holds 100") && !error.message.contains("node 1"), "{error}");
-    let one = group.create_replicated("one", 2, 1).expect("the others have room");
+    let one = raft_group.create_replicated("one", 2, 1).expect("the others have room");
     assert!(one.partitions.iter().all(|partition| nodes_of(partition) != [3]));
 }
 
 #[test]
 fn a_node_that_is_drained_gets_replicas_only_where_the_others_are_too_few() {
     let drained = |nodes| {
-        let mut group = Group::cluster(nodes, 1);
+        let mut raft_group = Group::cluster(nodes, 1);
         let command = Command::SetNodeState { node: NodeId(2), state: NodeState::Draining };
-        assert_eq!((group.run(command.clone()), group.run(command)), (Outcome::Node, Outcome::Unchanged));
-        let topic = group.create("orders", 12);
+        assert_eq!(
+            (raft_group.run(command.clone()), raft_group.run(command)),
+            (Outcome::Node, Outcome::Unchanged)
+        );
+        let topic = raft_group.create("orders", 12);
         counts(&topic.partitions, nodes)
     };
     assert_eq!(drained(4), (vec![4, 0, 4, 4], vec![12, 0, 12, 12]));
@@ -230,12 +237,12 @@ proptest! {
         asked in prop_oneof![Just(1_i16), Just(-1)],
         topics in prop::collection::vec(1..12_u32, 1..12),
     ) {
-        let mut group = Group::cluster(nodes, shards);
+        let mut raft_group = Group::cluster(nodes, shards);
         // With more nodes than replicas, an even spread of the leaders comes first.
         let apart = if nodes == 3 || asked == 1 { 1 } else { 2 };
         let mut all = Vec::new();
         for (number, partitions) in topics.into_iter().enumerate() {
-            let topic = group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
+            let topic = raft_group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
             let (leads, held) = counts(&topic.partitions, nodes);
             prop_assert!(spread(&leads) <= 1 && spread(&held) <= apart, "of a topic: {leads:?} {held:?}");
             all.extend(topic.partitions.clone());
@@ -244,7 +251,7 @@ proptest! {
         prop_assert!(spread(&leads) <= 1, "of all: {leads:?}");
         prop_assert!(spread(&held) <= apart, "of all: {held:?}");
         for node in (1..=nodes).map(NodeId) {
-            let shards: Vec<_> = (0..shards).map(|shard| group.machine.held_by(node, ShardId(shard)) as usize).collect();
+            let shards: Vec<_> = (0..shards).map(|shard| raft_group.machine.held_by(node, ShardId(shard)) as usize).collect();
             prop_assert!(spread(&shards) <= 1, "on one node: {shards:?}");
         }
     }

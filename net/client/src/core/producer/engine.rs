@@ -16,7 +16,7 @@ use crate::record::{NewRecord, RecordMetadata};
 use crate::settings::Settings;
 use bytes::{Buf, Bytes};
 use flumen_model::partitioner::{self, Sticky};
-use flumen_model::{Code, Error, GroupId, PartitionNumber, Result, ShardId, TopicId};
+use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use flumen_wire::{Acks, InitProducerRequest, ProduceReply, decode_reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
@@ -56,10 +56,10 @@ struct Homed {
 pub struct ProducerEngine {
     session: Session,
     settings: ProducerSettings,
-    lines: BTreeMap<GroupId, Homed>,
-    agenda: Agenda<GroupId>,
+    lines: BTreeMap<RaftGroupId, Homed>,
+    agenda: Agenda<RaftGroupId>,
     /// Batches in flight on each shard's connection, in order.
-    flights: BTreeMap<Place, VecDeque<(u32, GroupId)>>,
+    flights: BTreeMap<Place, VecDeque<(u32, RaftGroupId)>>,
     waiting: VecDeque<Waiting>,
     stickies: BTreeMap<Arc<str>, Sticky>,
     identity: Option<Identity>,
@@ -146,18 +146,18 @@ impl ProducerEngine {
         if self.buffered_bytes > 0 && self.buffered_bytes + record.bytes() > self.settings.buffer_bytes_max {
             return Err(Obstacle::NotYet);
         }
-        let group = self.choose(record)?;
-        let homed = self.lines.get_mut(&group).expect("the chosen group has a line");
+        let raft_group = self.choose(record)?;
+        let homed = self.lines.get_mut(&raft_group).expect("the chosen group has a line");
         let batches_before = self.next_batch;
         let appended = homed.line.append(record, tag, now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         self.buffered_bytes += appended.map_err(Obstacle::Never)?;
-        self.agenda.schedule(group, now);
+        self.agenda.schedule(raft_group, now);
         Ok(())
     }
 
     /// The group that a record goes to; it has a line then.
-    fn choose(&mut self, record: &RecordRef<'_>) -> std::result::Result<GroupId, Obstacle> {
+    fn choose(&mut self, record: &RecordRef<'_>) -> std::result::Result<RaftGroupId, Obstacle> {
         let chance = self.session.chance().next();
         let topic = match self.session.routes().topic(record.topic) {
             Lookup::Known(topic) => topic,
@@ -175,21 +175,21 @@ impl ProducerEngine {
                 sticky.pick(count, record.bytes(), chance)
             }
         };
-        let Some(group) = topic.group(number) else {
+        let Some(raft_group) = topic.raft_group(number) else {
             // It may have got more partitions, or be another topic of that name: the next try knows.
             self.session.routes().distrust();
             return Err(Obstacle::Never(no_partition(record.topic, number, count)));
         };
-        if !self.lines.contains_key(&group) {
+        if !self.lines.contains_key(&raft_group) {
             let (topic, topic_id) = (topic.name.clone(), topic.id);
             let backoff = Backoff::new(self.session.settings());
             let line = Line::new(&self.settings, backoff, self.identity).map_err(Obstacle::Never)?;
             self.lines.insert(
-                group,
+                raft_group,
                 Homed { line, topic, topic_id, partition: number, place: Place::asked(ShardId(0)) },
             );
         }
-        Ok(group)
+        Ok(raft_group)
     }
 
     fn ask_identity(&mut self, now: Moment) {
@@ -200,7 +200,7 @@ impl ProducerEngine {
     }
 
     fn schedule_all(&mut self, now: Moment) {
-        self.lines.keys().for_each(|group| self.agenda.schedule(*group, now));
+        self.lines.keys().for_each(|raft_group| self.agenda.schedule(*raft_group, now));
     }
 
     fn take_notice(&mut self, notice: Notice, now: Moment) {
@@ -224,10 +224,11 @@ impl ProducerEngine {
 
     fn lost(&mut self, place: Place, now: Moment) {
         let flights = self.flights.remove(&place).unwrap_or_default();
-        let groups: BTreeSet<GroupId> = flights.into_iter().map(|(_, group)| group).collect();
-        for group in groups {
+        let raft_groups: BTreeSet<RaftGroupId> =
+            flights.into_iter().map(|(_, raft_group)| raft_group).collect();
+        for raft_group in raft_groups {
             // One that has moved has nothing to lose there.
-            if let Some(homed) = self.lines.get_mut(&group).filter(|homed| homed.place == place) {
+            if let Some(homed) = self.lines.get_mut(&raft_group).filter(|homed| homed.place == place) {
                 homed.line.lost();
             }
         }
@@ -238,18 +239,18 @@ impl ProducerEngine {
     /// The routes are new: lines whose topic is gone end.
     fn check_homes(&mut self, now: Moment) {
         let routes = self.session.routes();
-        let lives = |group: &GroupId, homed: &Homed| {
+        let lives = |raft_group: &RaftGroupId, homed: &Homed| {
             let topic = routes.known(&homed.topic).filter(|topic| topic.id == homed.topic_id);
-            topic.is_some_and(|topic| topic.group(homed.partition) == Some(*group))
+            topic.is_some_and(|topic| topic.raft_group(homed.partition) == Some(*raft_group))
         };
-        let gone: Vec<GroupId> = self
+        let gone: Vec<RaftGroupId> = self
             .lines
             .iter()
-            .filter(|(group, homed)| !lives(group, homed))
-            .map(|(group, _)| *group)
+            .filter(|(raft_group, homed)| !lives(raft_group, homed))
+            .map(|(raft_group, _)| *raft_group)
             .collect();
-        for group in gone {
-            self.end_line(group);
+        for raft_group in gone {
+            self.end_line(raft_group);
         }
         self.follow_leaders();
         self.schedule_all(now);
@@ -258,8 +259,8 @@ impl ProducerEngine {
     /// Lines that are led elsewhere now go on there at once. An idempotent one waits for no answer of the old leader: what that
     /// has still taken is known to the new one, or is not in the log.
     fn follow_leaders(&mut self) {
-        for (group, homed) in &mut self.lines {
-            if self.session.routes().place(*group).is_some_and(|place| place != homed.place) {
+        for (raft_group, homed) in &mut self.lines {
+            if self.session.routes().place(*raft_group).is_some_and(|place| place != homed.place) {
                 if self.settings.idempotence {
                     homed.line.lost();
                 }
@@ -268,9 +269,9 @@ impl ProducerEngine {
         }
     }
 
-    fn end_line(&mut self, group: GroupId) {
-        let Some(mut homed) = self.lines.remove(&group) else { return };
-        self.agenda.remove(group);
+    fn end_line(&mut self, raft_group: RaftGroupId) {
+        let Some(mut homed) = self.lines.remove(&raft_group) else { return };
+        self.agenda.remove(raft_group);
         let mut finished = Vec::new();
         let again = self.session.routes().known(&homed.topic).is_some_and(|topic| topic.id != homed.topic_id);
         let error = if again { another_topic(&homed.topic) } else { no_topic(&homed.topic) };
@@ -280,10 +281,10 @@ impl ProducerEngine {
 
     fn appended(&mut self, place: Place, correlation: u32, result: Result<ProduceReply>, now: Moment) {
         let flight = self.flights.get_mut(&place).and_then(VecDeque::pop_front);
-        let (sent, group) = flight.expect("an answer is to a batch that was sent");
+        let (sent, raft_group) = flight.expect("an answer is to a batch that was sent");
         assert_eq!(sent, correlation, "answers come in the order of the requests");
         // Connections count by themselves: an answer of the old leader must not be taken for one of the new.
-        let homed = self.lines.get_mut(&group).filter(|homed| homed.place == place);
+        let homed = self.lines.get_mut(&raft_group).filter(|homed| homed.place == place);
         let Some(homed) = homed else { return };
         let (finished, misrouted) = homed.line.answered(correlation, result, now, self.session.chance());
         if let Some(finished) = finished {
@@ -293,7 +294,7 @@ impl ProducerEngine {
         if misrouted {
             self.session.routes().distrust();
         }
-        self.agenda.schedule(group, now);
+        self.agenda.schedule(raft_group, now);
     }
 
     fn identified(&mut self, result: Result<Bytes>, now: Moment) {
@@ -368,34 +369,34 @@ impl ProducerEngine {
     }
 
     fn run_agenda(&mut self, now: Moment) {
-        while let Some(group) = self.agenda.take_due(now) {
-            self.run_line(group, now);
+        while let Some(raft_group) = self.agenda.take_due(now) {
+            self.run_line(raft_group, now);
         }
     }
 
-    fn run_line(&mut self, group: GroupId, now: Moment) {
+    fn run_line(&mut self, raft_group: RaftGroupId, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
-        self.expire(group, now);
-        self.renew(group, now);
-        while self.send_one(group, now) {}
-        if let Some(next) = self.lines[&group].line.deadline(now, timeout) {
-            self.agenda.schedule(group, next);
+        self.expire(raft_group, now);
+        self.renew(raft_group, now);
+        while self.send_one(raft_group, now) {}
+        if let Some(next) = self.lines[&raft_group].line.deadline(now, timeout) {
+            self.agenda.schedule(raft_group, next);
         }
     }
 
-    fn expire(&mut self, group: GroupId, now: Moment) {
+    fn expire(&mut self, raft_group: RaftGroupId, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
-        let place = self.session.routes().place(group).unwrap_or(Place::asked(ShardId(0)));
+        let place = self.session.routes().place(raft_group).unwrap_or(Place::asked(ShardId(0)));
         let why = self.session.timeout_cause(place);
-        let homed = self.lines.get_mut(&group).expect("a scheduled line is there");
+        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
         let mut late = Vec::new();
         homed.line.expire(now, timeout, why, &mut late);
         let (topic, partition) = (homed.topic.clone(), homed.partition);
         late.into_iter().for_each(|one| self.finish(&topic, partition, one));
     }
 
-    fn renew(&mut self, group: GroupId, now: Moment) {
-        let homed = self.lines.get_mut(&group).expect("a scheduled line is there");
+    fn renew(&mut self, raft_group: RaftGroupId, now: Moment) {
+        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
         let Some(old) = homed.line.wants_identity() else { return };
         match self.identity.filter(|identity| *identity != old) {
             Some(fresh) => homed.line.renew(fresh),
@@ -404,13 +405,13 @@ impl ProducerEngine {
     }
 
     /// Sends the line's next batch, if there is one and a way.
-    fn send_one(&mut self, group: GroupId, now: Moment) -> bool {
-        let homed = self.lines.get_mut(&group).expect("a scheduled line is there");
+    fn send_one(&mut self, raft_group: RaftGroupId, now: Moment) -> bool {
+        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
         let batches_before = self.next_batch;
         let offered = homed.line.offer(now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         let Some((place, batch)) = offered else { return false };
-        let Some(leader) = self.session.routes().place(group) else {
+        let Some(leader) = self.session.routes().place(raft_group) else {
             self.session.routes().distrust();
             return false;
         };
@@ -424,10 +425,10 @@ impl ProducerEngine {
             self.congested = true;
             return false;
         }
-        let correlation = connection.send_batch(group, self.settings.acks, batch);
+        let correlation = connection.send_batch(raft_group, self.settings.acks, batch);
         let finished = homed.line.sent(place, correlation);
         if self.settings.acks != Acks::None {
-            self.flights.entry(leader).or_default().push_back((correlation, group));
+            self.flights.entry(leader).or_default().push_back((correlation, raft_group));
         }
         if let Some(finished) = finished {
             let (topic, partition) = (homed.topic.clone(), homed.partition);

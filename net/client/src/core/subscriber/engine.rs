@@ -20,7 +20,7 @@ use crate::settings::Settings;
 use bytes::Bytes;
 use committing::Commits;
 use discovery::WholeTopic;
-use flumen_model::{Code, Error, GroupId, Kind, Offset, PartitionNumber, Result, ShardId};
+use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId};
 use flumen_wire::*;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -59,7 +59,7 @@ pub struct SubscriberEngine {
     /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the last.
     gaps: BTreeMap<PartId, Range<Offset>>,
     /// What the node keeps under the subscription's name.
-    kept: Option<BTreeMap<GroupId, Offset>>,
+    kept: Option<BTreeMap<RaftGroupId, Offset>>,
     kept_call: Option<CallId>,
     commits: Commits,
     /// Parts with queued batches or a gap to pass, in turn.
@@ -201,7 +201,7 @@ impl SubscriberEngine {
     fn connection_error(&mut self) -> Option<Error> {
         let cut_off = |part: &&Part| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
         for part in self.parts.iter().filter(cut_off) {
-            let leader = part.home.and_then(|(_, group)| self.session.routes().place(group));
+            let leader = part.home.and_then(|(_, raft_group)| self.session.routes().place(raft_group));
             // Shard 0 tells where everything is.
             for place in [Some(Place::asked(ShardId(0))), leader].into_iter().flatten() {
                 if let Some(error) = self.session.trouble_at(place) {
@@ -397,8 +397,8 @@ impl SubscriberEngine {
     /// A part that is led elsewhere now goes on there behind what it has.
     fn follow_leader(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
-        let (Phase::Live { place, .. }, Some((_, group))) = (part.phase, part.home) else { return };
-        if self.session.routes().place(group).is_some_and(|leader| leader != place) {
+        let (Phase::Live { place, .. }, Some((_, raft_group))) = (part.phase, part.home) else { return };
+        if self.session.routes().place(raft_group).is_some_and(|leader| leader != place) {
             self.unsubscribe(id, now);
             self.parts[id].phase = Phase::Ready;
         }

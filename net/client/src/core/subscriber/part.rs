@@ -7,7 +7,7 @@ use crate::core::link::Place;
 use crate::core::moment::Moment;
 use crate::core::subscriber::settings::Target;
 use bytes::Bytes;
-use flumen_model::{GroupId, Offset, PartitionNumber, TopicId};
+use flumen_model::{Offset, PartitionNumber, RaftGroupId, TopicId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) enum Phase {
 pub(crate) struct Part {
     pub(crate) topic: Arc<str>,
     pub(crate) number: PartitionNumber,
-    pub(crate) home: Option<(TopicId, GroupId)>,
+    pub(crate) home: Option<(TopicId, RaftGroupId)>,
     pub(crate) phase: Phase,
     pub(crate) target: Target,
     /// It was moved and has not found its new place yet.

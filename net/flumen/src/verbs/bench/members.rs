@@ -86,8 +86,9 @@ async fn hand_out<B: IoBackend>(backend: &B, data: &Path, say: &SyncSender<Resul
         if shard.0 == 0 {
             view = found.view.clone();
         }
-        for log in &found.groups {
-            let (Some((topic, partition)), Some(segments)) = (view.partition(log.group()), log.segments())
+        for log in &found.raft_groups {
+            let (Some((topic, partition)), Some(segments)) =
+                (view.partition(log.raft_group()), log.segments())
             else {
                 continue;
             };

@@ -7,7 +7,7 @@ use crate::verbs::ask::Ask;
 use crate::verbs::keeper::Positions;
 use bytes::Bytes;
 use flumen_client::Record;
-use flumen_model::{Code, Error, GroupId, Offset, Result, UnixMillis};
+use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
 use flumen_wire::{GroupState, TopicMetadata};
 use std::collections::BTreeMap;
 
@@ -73,14 +73,14 @@ impl Bounds {
 /// The newest records of all partitions together. Those of one partition stay in their order, whatever their times are.
 #[derive(Default)]
 pub(super) struct Newest {
-    records: BTreeMap<(UnixMillis, Offset, GroupId), (Record, usize)>,
-    times: BTreeMap<GroupId, UnixMillis>,
+    records: BTreeMap<(UnixMillis, Offset, RaftGroupId), (Record, usize)>,
+    times: BTreeMap<RaftGroupId, UnixMillis>,
     bytes: usize,
 }
 
 impl Newest {
-    pub(super) fn add(&mut self, group: GroupId, mut record: Record, count_max: u64) -> Result<()> {
-        let time = self.times.entry(group).or_insert(record.timestamp);
+    pub(super) fn add(&mut self, raft_group: RaftGroupId, mut record: Record, count_max: u64) -> Result<()> {
+        let time = self.times.entry(raft_group).or_insert(record.timestamp);
         *time = record.timestamp.max(*time);
         let mut bytes = size_of::<Record>();
         let headers =
@@ -91,7 +91,7 @@ impl Newest {
             bytes += part.len();
         }
         self.bytes += bytes;
-        self.records.insert((*time, record.offset, group), (record, bytes));
+        self.records.insert((*time, record.offset, raft_group), (record, bytes));
         if self.records.len() as u64 > count_max {
             self.bytes -= self.records.pop_first().map_or(0, |(_, (_, bytes))| bytes);
         }

@@ -14,7 +14,7 @@ use flumen_model::batch::{BatchBuilder, Batches, Compression, Sequence};
 use flumen_model::node::limits::{ORDINARY_BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
 use flumen_model::records::{self, Record};
-use flumen_model::{Code, Error, GroupId, Kind, Offset, ProducerId, Result, ShardId};
+use flumen_model::{Code, Error, Kind, Offset, ProducerId, RaftGroupId, Result, ShardId};
 use flumen_wire::{
     Acks, CommitPositionsRequest, DeleteSubscriptionRequest, FetchPositionsRequest, FetchRequest, FrameKind,
     InitProducerRequest, OffsetOf, PartitionMetadata, PingRequest, Position, ReadersRequest, TopicMetadata,
@@ -65,7 +65,7 @@ struct Redrive {
     connections: BTreeMap<ShardId, RawConnection>,
     producer: ProducerId,
     /// The next sequence number for each partition of the queue.
-    sequences: BTreeMap<GroupId, i32>,
+    sequences: BTreeMap<RaftGroupId, i32>,
     batches: usize,
     records: u64,
 }

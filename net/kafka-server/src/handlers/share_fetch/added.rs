@@ -7,7 +7,7 @@ use flumen_cores::ShareWish;
 use flumen_engine::shares::{Share, Start, Terms};
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
-use flumen_model::{GroupId, Result, ShardId};
+use flumen_model::{RaftGroupId, Result, ShardId};
 use std::time::Duration;
 
 impl<B: IoBackend> Connection<B> {
@@ -17,7 +17,7 @@ impl<B: IoBackend> Connection<B> {
         name: &str,
         session: &mut ShareSession,
         (topic, number): SharePartition,
-        (shard, group): (ShardId, GroupId),
+        (shard, raft_group): (ShardId, RaftGroupId),
     ) -> Result<()> {
         if session.started.contains(&(topic, number)) {
             return Ok(());
@@ -33,7 +33,7 @@ impl<B: IoBackend> Connection<B> {
                     terms: Terms { start: Start::Earliest, ..session.group.terms() },
                 },
                 holder: session.holder,
-                groups: vec![(shard, vec![group])],
+                raft_groups: vec![(shard, vec![raft_group])],
                 records_max: 0,
                 bytes_max: 0,
                 whole_batches: false,

@@ -180,7 +180,7 @@ fn after_a_run_that_the_device_has_failed_nothing_more_is_acked() {
     let world = MemWorld::new();
     life(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
-        let small = rig.shard.create_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
+        let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         backend.sleep(Duration::from_secs(1)).await;
         backend.world().fail_next(DiskOp::Write, ".log");
         rig.send(1, vec![large(1, 2)]);

@@ -63,7 +63,10 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
         for seed in [2, 3] {
             life(&world, seed, move |backend| async move {
                 let found = inspect(&backend, spec(), &mut Quiet).await.expect("it opens").unread;
-                assert_eq!((&found[&GROUP].file, found[&GROUP].from), (&file_of(0), Offset(offset)));
+                assert_eq!(
+                    (&found[&RAFT_GROUP].file, found[&RAFT_GROUP].from),
+                    (&file_of(0), Offset(offset))
+                );
                 let rig = Rig::again(&backend).await;
                 assert_eq!(rig.log.damaged(), Some(Damaged { from: Offset(offset), to: Offset(offset + 1) }));
                 rig.commit([]).await;
@@ -88,7 +91,7 @@ fn a_replica_that_misses_a_batch_under_a_reference_neither_leads_nor_votes() {
     for offset in [4, 7] {
         run(&rotten(one_of_three(), offset), 2, |backend| async move {
             let recovered = recover(&backend, spec(), &mut Quiet).await.expect("it opens");
-            assert!(recovered.groups[0].restored.is_none());
+            assert!(recovered.raft_groups[0].restored.is_none());
         });
     }
 }

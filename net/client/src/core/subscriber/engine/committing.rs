@@ -154,10 +154,12 @@ impl SubscriberEngine {
         let (mut moved, mut positions) = (Vec::new(), Vec::new());
         for (part_id, offset) in wanted {
             let part = &self.parts[part_id];
-            let Some((_, group)) = part.home.filter(|_| part.committed != Some(offset)) else { continue };
+            let Some((_, raft_group)) = part.home.filter(|_| part.committed != Some(offset)) else {
+                continue;
+            };
             moved.push((part_id, offset));
             let leader_epoch = part.leader_epoch;
-            positions.push(Position { group, offset, leader_epoch, metadata: String::new() });
+            positions.push(Position { group: raft_group, offset, leader_epoch, metadata: String::new() });
         }
         if moved.is_empty() {
             return self.commits.ended.push_back((id, Ok(())));

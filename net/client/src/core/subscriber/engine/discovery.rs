@@ -70,13 +70,14 @@ impl SubscriberEngine {
         };
         let kept = self.kept.as_ref().filter(|kept| !kept.is_empty());
         (whole.id == topic.id && part.number.0 >= whole.initial_count)
-            || kept.is_some_and(|kept| topic.partitions.iter().any(|group| kept.contains_key(group)))
+            || kept
+                .is_some_and(|kept| topic.partitions.iter().any(|raft_group| kept.contains_key(raft_group)))
     }
 
     /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the high watermark.
     fn poll_log_start(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
-        let (Phase::Live { place, handle }, Some((_, group))) = (part.phase, part.home) else { return };
+        let (Phase::Live { place, handle }, Some((_, raft_group))) = (part.phase, part.home) else { return };
         if part.wanted >= part.high_watermark
             || self.has_unread(id)
             || self.session.reports_gaps(place)
@@ -84,9 +85,9 @@ impl SubscriberEngine {
         {
             return;
         }
-        let route = Route::Owner { topic: part.topic.to_string(), group };
+        let route = Route::Owner { topic: part.topic.to_string(), raft_group };
         let call = self.session.call(
-            ListOffsetsRequest { group, of: OffsetOf::Earliest },
+            ListOffsetsRequest { group: raft_group, of: OffsetOf::Earliest },
             route,
             OnLoss::Again,
             now,

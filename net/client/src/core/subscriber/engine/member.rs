@@ -49,7 +49,7 @@ pub(super) struct Member {
 impl Member {
     pub(super) fn is_routed(&self, found: &Lookup<'_>, number: PartitionNumber) -> bool {
         let Lookup::Known(topic) = found else { return false };
-        topic.group(number).is_some() && self.owned.contains_key(&(topic.id, number))
+        topic.raft_group(number).is_some() && self.owned.contains_key(&(topic.id, number))
     }
 
     pub(super) fn deadline(&self) -> Option<Moment> {

@@ -59,12 +59,12 @@ impl SubscriberEngine {
                 return self.try_later(id, now);
             }
             Lookup::Absent => no_topic(&part.topic),
-            Lookup::Known(topic) => match topic.group(part.number) {
-                Some(group) => {
+            Lookup::Known(topic) => match topic.raft_group(part.number) {
+                Some(raft_group) => {
                     if self.member.is_some() {
                         self.whole_topics.entry(topic.name.clone()).or_insert_with(|| WholeTopic::new(topic));
                     }
-                    part.home = Some((topic.id, group));
+                    part.home = Some((topic.id, raft_group));
                     part.phase = Phase::Unplaced;
                     return;
                 }
@@ -75,7 +75,7 @@ impl SubscriberEngine {
     }
 
     fn find_place(&mut self, id: PartId, now: Moment) {
-        let (_, group) = self.parts[id].home.expect("a routed part has a home");
+        let (_, raft_group) = self.parts[id].home.expect("a routed part has a home");
         if self.parts[id].target == Target::Kept {
             if let (Some(name), None) = (&self.settings.name, &self.kept) {
                 if self.kept_call.is_none() {
@@ -85,7 +85,7 @@ impl SubscriberEngine {
                 }
                 return;
             }
-            self.parts[id].target = match self.kept.as_ref().and_then(|kept| kept.get(&group)).copied() {
+            self.parts[id].target = match self.kept.as_ref().and_then(|kept| kept.get(&raft_group)).copied() {
                 Some(offset) => {
                     self.parts[id].committed = Some(offset);
                     Target::Offset(offset)
@@ -98,8 +98,13 @@ impl SubscriberEngine {
         match part.target {
             Target::Offset(offset) => self.begin_at(id, offset),
             Target::Of(of) => {
-                let route = Route::Owner { topic: part.topic.to_string(), group };
-                let call = self.session.call(ListOffsetsRequest { group, of }, route, OnLoss::Again, now);
+                let route = Route::Owner { topic: part.topic.to_string(), raft_group };
+                let call = self.session.call(
+                    ListOffsetsRequest { group: raft_group, of },
+                    route,
+                    OnLoss::Again,
+                    now,
+                );
                 self.offset_calls.insert(call, id);
                 part.phase = Phase::Asking(call);
             }
@@ -117,15 +122,15 @@ impl SubscriberEngine {
 
     fn subscribe(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
-        let (_, group) = part.home.expect("a routed part has a home");
-        let Some(place) = self.session.routes().place(group) else {
+        let (_, raft_group) = part.home.expect("a routed part has a home");
+        let Some(place) = self.session.routes().place(raft_group) else {
             return self.session.routes().distrust();
         };
         let Some(connection) = self.session.link(place, now) else { return };
         self.last_handle = self.last_handle.wrapping_add(1);
         let handle = self.last_handle;
         let credit_bytes = part.first_credit(self.settings.credit_bytes);
-        let request = SubscribeRequest { group, handle, offset: part.wanted, credit_bytes };
+        let request = SubscribeRequest { group: raft_group, handle, offset: part.wanted, credit_bytes };
         let correlation = connection.send(&request).expect("a request is far below the frame limit");
         self.asked.insert((place, correlation), handle);
         self.handles.insert(handle, id);

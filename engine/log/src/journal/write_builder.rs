@@ -4,19 +4,19 @@
 use bytes::Bytes;
 use flumen_model::copy::copy;
 use flumen_model::node::limits::BLOCK_BYTES;
-use flumen_model::{GroupId, Lsn};
+use flumen_model::{Lsn, RaftGroupId};
 
 use super::directory::{self, Owner};
 use super::frame::{self, Frame, FrameKind, HEADER_BYTES, Placement};
 
 /// Builds writes, one after the other, with the same scratch memory.
 #[derive(Default)]
-pub(crate) struct GroupBuilder {
+pub(crate) struct WriteBuilder {
     rows: Vec<Owner>,
     frames_bytes: usize,
 }
 
-impl GroupBuilder {
+impl WriteBuilder {
     /// Takes the measure of a write of these frames: its bytes before padding. [`GroupBuilder::fill`] must be
     /// given the same frames.
     pub(crate) fn measure(&mut self, frames: &[Frame]) -> usize {
@@ -44,7 +44,7 @@ impl GroupBuilder {
         let out = &mut buf[place.at as usize..];
         let end = HEADER_BYTES + directory::payload_bytes(self.rows.len());
         directory::encode(&mut out[HEADER_BYTES..end], &self.rows, frames.len());
-        put_header(out, &own(FrameKind::Directory), end, place, seed);
+        put_header(out, &internal_frame(FrameKind::Directory), end, place, seed);
         out[end..].fill(0);
     }
 }
@@ -55,10 +55,10 @@ fn put_header(out: &mut [u8], frame: &Frame, end: usize, place: Placement, seed:
 }
 
 /// A frame of the journal's own, of no group.
-pub(crate) fn own(kind: FrameKind) -> Frame {
+pub(crate) fn internal_frame(kind: FrameKind) -> Frame {
     Frame {
         kind,
-        group: GroupId(0),
+        raft_group: RaftGroupId(0),
         index: 0,
         term: 0,
         base_offset: 0,
@@ -73,9 +73,10 @@ mod tests {
 
     #[test]
     fn nothing_of_what_was_in_the_buffer_before_gets_into_a_write() {
-        let frames: Vec<Frame> =
-            (0..12).map(|bytes| Frame { payload: vec![7; bytes].into(), ..own(FrameKind::Batch) }).collect();
-        let mut builder = GroupBuilder::default();
+        let frames: Vec<Frame> = (0..12)
+            .map(|bytes| Frame { payload: vec![7; bytes].into(), ..internal_frame(FrameKind::Batch) })
+            .collect();
+        let mut builder = WriteBuilder::default();
         let bytes = builder.measure(&frames).next_multiple_of(BLOCK_BYTES);
         let (mut clean, mut stale) = (vec![0; bytes], vec![0xa5; bytes]);
         builder.fill(&mut clean, &frames, Lsn(8192), 3);

@@ -3,7 +3,7 @@
 
 use crate::codec::{Reader, put_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::{Code, Error, GroupId, Offset, PartitionNumber, Result, TopicId};
+use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
 use flumen_replication::{Conf, HardState, Index, Point, ReplicaId, Term};
 
 /// The newest version that this code reads. It writes 1 where that says all.
@@ -20,7 +20,7 @@ pub struct Damaged {
 
 /// A group's whole durable state at its applied index, but for what its segments hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupState {
+pub struct RaftGroupState {
     /// The topic's id; [`TopicId::INTERNAL`] for state groups.
     pub topic: TopicId,
     /// The partition's number within the topic.
@@ -47,11 +47,16 @@ pub struct GroupState {
     pub machine: Bytes,
 }
 
-impl GroupState {
+impl RaftGroupState {
     /// A group at its birth point, before any entry.
-    pub fn birth(topic: TopicId, partition: PartitionNumber, replica: ReplicaId, start: Point) -> GroupState {
+    pub fn birth(
+        topic: TopicId,
+        partition: PartitionNumber,
+        replica: ReplicaId,
+        start: Point,
+    ) -> RaftGroupState {
         let hard_state = HardState { term: start.term, vote: ReplicaId(0), commit: start.index };
-        GroupState {
+        RaftGroupState {
             topic,
             partition,
             replica,
@@ -105,14 +110,14 @@ impl GroupState {
     }
 
     /// Reads what [`GroupState::encode`] wrote; `group` only for the error.
-    pub fn decode(bytes: Bytes, group: GroupId) -> Result<GroupState> {
+    pub fn decode(bytes: Bytes, raft_group: RaftGroupId) -> Result<RaftGroupState> {
         let mut reader = Reader::new(bytes, "a group's checkpoint");
         let version = reader.u8()?;
         if !(1..=VERSION).contains(&version) {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "the checkpoint of group {group} has version {version}; this build reads up to {VERSION}: use a newer one"
+                    "the checkpoint of group {raft_group} has version {version}; this build reads up to {VERSION}: use a newer one"
                 ),
             ));
         }
@@ -123,8 +128,9 @@ impl GroupState {
         let index = Index(reader.u64()?);
         let term = Term(reader.u32()?);
         let conf_bytes = reader.bytes()?;
-        let conf = Conf::decode(&conf_bytes)
-            .map_err(|why| Error::new(Code::Corrupt, format!("the configuration of group {group}: {why}")))?;
+        let conf = Conf::decode(&conf_bytes).map_err(|why| {
+            Error::new(Code::Corrupt, format!("the configuration of group {raft_group}: {why}"))
+        })?;
         let hard_state = HardState {
             term: Term(reader.u32()?),
             vote: ReplicaId(reader.u64()?),
@@ -149,7 +155,7 @@ impl GroupState {
         let machine = reader.bytes()?;
         reader.end()?;
         let start = Point { index, term, conf };
-        Ok(GroupState {
+        Ok(RaftGroupState {
             topic,
             partition,
             replica,
@@ -207,5 +213,5 @@ impl GroupState {
 }
 
 #[cfg(test)]
-#[path = "group_state_tests.rs"]
+#[path = "raft_group_state_tests.rs"]
 mod tests;

@@ -3,12 +3,12 @@
 
 use crate::metadata::node_of_state_replica;
 use crate::oneshot::{Giver, Taker, oneshot};
+use crate::raft_replica::{RaftReplica, Role, is_alone};
 use crate::recent::Recent;
-use crate::replicated::{Replicated, Role, is_alone};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
-use flumen_log::{GroupLog, Pieces};
+use flumen_log::{Pieces, RaftGroupLog};
 use flumen_model::node::limits::{Limits, STATE_COMMAND_BYTES_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
@@ -52,8 +52,8 @@ struct Waiter<T> {
 }
 
 /// One internal group.
-pub struct StateGroup<B: IoBackend, M: StateMachine> {
-    pub(crate) log: Rc<GroupLog<B>>,
+pub struct ReplicatedStateMachine<B: IoBackend, M: StateMachine> {
+    pub(crate) log: Rc<RaftGroupLog<B>>,
     pub(crate) driver: RefCell<Option<Driver>>,
     machine: RefCell<M>,
     /// Another replica's, to be taken over.
@@ -70,12 +70,16 @@ pub struct StateGroup<B: IoBackend, M: StateMachine> {
     told: Cell<(ReplicaId, Term)>,
 }
 
-impl<B: IoBackend, M: StateMachine> StateGroup<B, M> {
-    pub(crate) fn new(log: Rc<GroupLog<B>>, driver: Option<Driver>, machine: M) -> StateGroup<B, M> {
+impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
+    pub(crate) fn new(
+        log: Rc<RaftGroupLog<B>>,
+        driver: Option<Driver>,
+        machine: M,
+    ) -> ReplicatedStateMachine<B, M> {
         let start = driver.as_ref().map_or(log.state().start.index, |driver| driver.start().index);
         let recent = Recent::new(start, log.take_replayed());
         let last = |driver: &Driver| Some((driver.last_index(), driver.term_at(driver.last_index())?));
-        StateGroup {
+        ReplicatedStateMachine {
             opened: driver.as_ref().and_then(last),
             log,
             driver: RefCell::new(driver),
@@ -192,8 +196,8 @@ impl<B: IoBackend, M: StateMachine> StateGroup<B, M> {
     }
 }
 
-impl<B: IoBackend, M: StateMachine> Replicated<B> for StateGroup<B, M> {
-    fn log(&self) -> &Rc<GroupLog<B>> {
+impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B, M> {
+    fn log(&self) -> &Rc<RaftGroupLog<B>> {
         &self.log
     }
 

@@ -15,12 +15,12 @@ struct Replica {
 }
 
 impl Audience for Replica {
-    fn hear(&self, group: GroupId, message: Message) {
-        assert_eq!(group, GROUP);
+    fn hear(&self, raft_group: RaftGroupId, message: Message) {
+        assert_eq!(raft_group, RAFT_GROUP);
         self.inbox.borrow_mut().push(message);
     }
 
-    fn lost(&self, _: GroupId, to: ReplicaId, _: bool) {
+    fn lost(&self, _: RaftGroupId, to: ReplicaId, _: bool) {
         self.cut.borrow_mut().push(to);
     }
 
@@ -49,7 +49,7 @@ impl Replica {
         while let Some(ready) = driver.take_ready() {
             for message in ready.send {
                 // Replica n lives on node n.
-                links.send(NodeId(message.to().0 as u32), SHARD, GROUP, [message]);
+                links.send(NodeId(message.to().0 as u32), SHARD, RAFT_GROUP, [message]);
             }
             driver.persisted(ready.number);
             let mut committed = self.committed.borrow_mut();

@@ -3,10 +3,14 @@
 use super::*;
 use proptest::prelude::*;
 
-fn state() -> GroupState {
+fn state() -> RaftGroupState {
     let start = Point { index: Index(7), term: Term(3), conf: Conf::of_voters([ReplicaId(17)]) };
-    let mut state =
-        GroupState::birth(TopicId(uuid::Uuid::from_u128(0x0102)), PartitionNumber(5), ReplicaId(17), start);
+    let mut state = RaftGroupState::birth(
+        TopicId(uuid::Uuid::from_u128(0x0102)),
+        PartitionNumber(5),
+        ReplicaId(17),
+        start,
+    );
     state.hard_state = HardState { term: Term(3), vote: ReplicaId(17), commit: Index(9) };
     state.log_start = Offset(100);
     state.next_offset = Offset(200);
@@ -48,7 +52,7 @@ fn the_layout_of_version_1_stays_as_it_is() {
         "6d616368696e65",
     );
     assert_eq!(hex, expected);
-    assert_eq!(GroupState::decode(state().encode(), GroupId(20)), Ok(state()));
+    assert_eq!(RaftGroupState::decode(state().encode(), RaftGroupId(20)), Ok(state()));
 }
 
 #[test]
@@ -62,7 +66,7 @@ fn only_a_state_with_holes_has_version_2_and_they_stand_behind_the_damage() {
     let hole = [&[1, 0, 0, 0][..], &120_u64.to_le_bytes(), &130_u64.to_le_bytes()].concat();
     expected.splice(at..at, hole);
     assert_eq!(two, expected);
-    assert_eq!(GroupState::decode(two, GroupId(20)), Ok(holed));
+    assert_eq!(RaftGroupState::decode(two, RaftGroupId(20)), Ok(holed));
 }
 
 #[test]
@@ -82,7 +86,7 @@ fn a_hole_goes_as_far_as_the_log_start_has_passed_it() {
 fn a_newer_version_is_refused_with_both_numbers() {
     let mut bytes = state().encode().to_vec();
     bytes[0] = 3;
-    let error = GroupState::decode(bytes.into(), GroupId(20)).unwrap_err();
+    let error = RaftGroupState::decode(bytes.into(), RaftGroupId(20)).unwrap_err();
     assert_eq!(error.code, Code::Unsupported);
     assert!(error.message.contains('3') && error.message.contains('2'), "{error}");
 }
@@ -90,7 +94,10 @@ fn a_newer_version_is_refused_with_both_numbers() {
 #[test]
 fn bytes_behind_a_state_are_refused() {
     let bytes = [&state().encode()[..], &[0]].concat();
-    assert_eq!(GroupState::decode(bytes.into(), GroupId(20)).map_err(|error| error.code), Err(Code::Corrupt));
+    assert_eq!(
+        RaftGroupState::decode(bytes.into(), RaftGroupId(20)).map_err(|error| error.code),
+        Err(Code::Corrupt)
+    );
 }
 
 #[test]
@@ -120,6 +127,6 @@ proptest! {
         let at = at % bytes.len();
         bytes[at] ^= mask;
         bytes.truncate(cut.max(1));
-        let _ = GroupState::decode(bytes.into(), GroupId(20));
+        let _ = RaftGroupState::decode(bytes.into(), RaftGroupId(20));
     }
 }

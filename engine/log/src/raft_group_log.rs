@@ -1,11 +1,11 @@
 //! One group on its shard: its live state, its segments and which journal files still hold what only the journal
 //! has. Lives on one core; a borrow never crosses a wait. It writes nothing by itself.
 
-use crate::group_state::{Damaged, GroupState};
+use crate::raft_group_state::{Damaged, RaftGroupState};
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_model::{GroupId, Offset};
+use flumen_model::{Offset, RaftGroupId};
 use flumen_replication::{Conf, Entry, EntryKind, HardState, Point, Term};
 use std::cell::{Cell, Ref, RefCell};
 
@@ -17,9 +17,9 @@ struct Span {
 }
 
 /// One group's log.
-pub struct GroupLog<B: IoBackend> {
-    group: GroupId,
-    state: RefCell<GroupState>,
+pub struct RaftGroupLog<B: IoBackend> {
+    raft_group: RaftGroupId,
+    state: RefCell<RaftGroupState>,
     segments: Option<Segments<B>>,
     /// Journal files with frames of this group that no checkpoint covers yet, oldest first.
     spans: RefCell<Vec<Span>>,
@@ -36,13 +36,17 @@ pub struct GroupLog<B: IoBackend> {
     replayed: RefCell<Vec<Entry>>,
 }
 
-impl<B: IoBackend> GroupLog<B> {
-    pub(crate) fn new(group: GroupId, state: GroupState, segments: Option<Segments<B>>) -> GroupLog<B> {
+impl<B: IoBackend> RaftGroupLog<B> {
+    pub(crate) fn new(
+        raft_group: RaftGroupId,
+        state: RaftGroupState,
+        segments: Option<Segments<B>>,
+    ) -> RaftGroupLog<B> {
         if let Some(segments) = &segments {
             segments.set_missing(&state.holes);
         }
-        GroupLog {
-            group,
+        RaftGroupLog {
+            raft_group,
             state: RefCell::new(state),
             segments,
             spans: RefCell::new(Vec::new()),
@@ -57,12 +61,12 @@ impl<B: IoBackend> GroupLog<B> {
     }
 
     /// The group's id.
-    pub fn group(&self) -> GroupId {
-        self.group
+    pub fn raft_group(&self) -> RaftGroupId {
+        self.raft_group
     }
 
     /// The live state; its `start` is the applied point, and `segments` and `machine` are as of the last restart.
-    pub fn state(&self) -> Ref<'_, GroupState> {
+    pub fn state(&self) -> Ref<'_, RaftGroupState> {
         self.state.borrow()
     }
 
@@ -194,7 +198,7 @@ impl<B: IoBackend> GroupLog<B> {
     }
 
     /// The log begins anew with this state. Stored records stay as they are.
-    pub(crate) fn begin_anew(&self, state: GroupState) {
+    pub(crate) fn begin_anew(&self, state: RaftGroupState) {
         if let Some(segments) = &self.segments {
             segments.set_missing(&state.holes);
             segments.replace_from(self.state().start.index.0 + 1);
@@ -214,7 +218,7 @@ impl<B: IoBackend> GroupLog<B> {
         self.life.get()
     }
 
-    pub(crate) fn set_state(&self, state: GroupState) {
+    pub(crate) fn set_state(&self, state: RaftGroupState) {
         *self.state.borrow_mut() = state;
     }
 
@@ -300,5 +304,5 @@ impl<B: IoBackend> GroupLog<B> {
 }
 
 #[cfg(test)]
-#[path = "group_log_tests.rs"]
+#[path = "raft_group_log_tests.rs"]
 mod tests;

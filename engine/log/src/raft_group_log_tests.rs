@@ -5,10 +5,10 @@ use flumen_io::mem::MemBackend;
 use flumen_model::{PartitionNumber, TopicId};
 use flumen_replication::{Index, ReplicaId, Term};
 
-fn log() -> GroupLog<MemBackend> {
+fn log() -> RaftGroupLog<MemBackend> {
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
-    let state = GroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
-    GroupLog::new(GroupId::FIRST_DATA, state, None)
+    let state = RaftGroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
+    RaftGroupLog::new(RaftGroupId::FIRST_DATA, state, None)
 }
 
 fn damaged(from: u64, to: u64) -> Option<Damaged> {

@@ -3,18 +3,18 @@
 
 use bytes::Bytes;
 use flumen_io::IoBackend;
-use flumen_log::GroupLog;
+use flumen_log::RaftGroupLog;
 use flumen_model::node::limits::Limits;
-use flumen_model::{GroupId, NodeId, Offset, Result, ShardId};
+use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Driver, Entry, Index, Message, ReplicaId, Term};
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 
 /// One group's replica on this shard.
-pub(crate) trait Replicated<B: IoBackend> {
+pub(crate) trait RaftReplica<B: IoBackend> {
     /// Its log.
-    fn log(&self) -> &Rc<GroupLog<B>>;
+    fn log(&self) -> &Rc<RaftGroupLog<B>>;
     /// Its driver; `None` while acked data is missing: then it neither leads nor votes.
     fn driver(&self) -> &RefCell<Option<Driver>>;
     /// Whether it stands among the groups that the next flush looks at.
@@ -55,7 +55,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The role of a driver whose state machine is where `log` says.
-    pub(crate) fn of<B: IoBackend>(driver: Option<&Driver>, log: &GroupLog<B>) -> Role {
+    pub(crate) fn of<B: IoBackend>(driver: Option<&Driver>, log: &RaftGroupLog<B>) -> Role {
         match driver.filter(|driver| driver.is_leader()).map(Driver::term) {
             None => Role::Follows,
             Some(term) if log.state().start.term == term && !log.has_holes() => Role::Serves(term),
@@ -73,7 +73,7 @@ impl Role {
 }
 
 /// Whether a group has no other replica: nobody else can lead it, and no time is needed for it.
-pub(crate) fn is_alone<B: IoBackend>(log: &GroupLog<B>) -> bool {
+pub(crate) fn is_alone<B: IoBackend>(log: &RaftGroupLog<B>) -> bool {
     let state = log.state();
     state.start.conf.is_sole_voter(state.replica) && state.start.conf.learners.is_empty()
 }
@@ -94,13 +94,18 @@ pub struct Records {
 /// ever: questions and answers may be lost.
 pub trait Sources {
     /// What [`Shard::image`](crate::Shard::image) says there.
-    fn image(&self, at: (NodeId, ShardId), group: GroupId) -> Answer<Bytes>;
+    fn image(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes>;
     /// What [`Shard::records`](crate::Shard::records) says there, of the offsets from the first up to the second.
-    fn records(&self, at: (NodeId, ShardId), group: GroupId, range: (Offset, Offset)) -> Answer<Records>;
+    fn records(
+        &self,
+        at: (NodeId, ShardId),
+        raft_group: RaftGroupId,
+        range: (Offset, Offset),
+    ) -> Answer<Records>;
 }
 
 /// Takes messages for replicas on other nodes and shards. They may be lost, repeated and reordered.
 pub trait Peers {
     /// Sends a message to a shard of a node. Never waits.
-    fn send(&self, to: (NodeId, ShardId), group: GroupId, message: Message);
+    fn send(&self, to: (NodeId, ShardId), raft_group: RaftGroupId, message: Message);
 }
