@@ -8,8 +8,8 @@ mod topics;
 
 use crate::groups::Desk;
 use crate::metadata::{Command, Init, Metadata, MetadataView, Outcome};
+use crate::offsets::{self, Offsets};
 use crate::oneshot::Taker;
-use crate::positions::{self, Positions};
 use crate::retention::RetentionCoordinator;
 use crate::shard::Shard;
 use crate::state_machine::{ReplicatedStateMachine, StateMachine};
@@ -85,35 +85,35 @@ impl StateMachine for Metadata {
     }
 }
 
-impl StateMachine for Positions {
-    type Outcome = Result<positions::Outcome>;
+impl StateMachine for Offsets {
+    type Outcome = Result<offsets::Outcome>;
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<positions::Outcome> {
-        Positions::apply(self, index, command)
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<offsets::Outcome> {
+        Offsets::apply(self, index, command)
     }
 
     fn snapshot(&self) -> Bytes {
-        Positions::snapshot(self)
+        Offsets::snapshot(self)
     }
 
-    fn restored(snapshot: &[u8]) -> Result<Positions> {
-        Positions::restore(snapshot)
+    fn restored(snapshot: &[u8]) -> Result<Offsets> {
+        Offsets::restore(snapshot)
     }
 
     fn large(&self) -> Option<Pieces> {
-        Positions::large(self)
+        Offsets::large(self)
     }
 }
 
 /// Brings what became of a positions command.
-pub(crate) type PositionOutcome = Taker<Result<Result<positions::Outcome>>>;
+pub(crate) type OffsetsOutcome = Taker<Result<Result<offsets::Outcome>>>;
 
 /// The control groups, and what shard 0 knows of its followers.
 pub struct Control<B: IoBackend> {
     /// Group 0.
     pub metadata: ReplicatedStateMachine<B, Metadata>,
     /// Subscriptions' positions.
-    pub positions: ReplicatedStateMachine<B, Positions>,
+    pub offsets: ReplicatedStateMachine<B, Offsets>,
     /// Consumer groups.
     pub(crate) desk: Desk,
     node: NodeId,
@@ -138,14 +138,14 @@ pub struct Control<B: IoBackend> {
 impl<B: IoBackend> Control<B> {
     pub(crate) fn new(
         metadata: ReplicatedStateMachine<B, Metadata>,
-        positions: ReplicatedStateMachine<B, Positions>,
+        positions: ReplicatedStateMachine<B, Offsets>,
         node: NodeId,
         limits: &Limits,
     ) -> Control<B> {
         Control {
             node,
             metadata,
-            positions,
+            offsets: positions,
             desk: Desk::new(limits),
             inboxes: RefCell::default(),
             followed: RefCell::default(),
@@ -276,15 +276,15 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// What the machine refuses with, or that the node is not ready or closing.
-    pub async fn position_command(&self, command: &positions::Command) -> Result<positions::Outcome> {
-        self.propose_position(command)?.take().await.ok_or_else(closing)??
+    pub async fn commit_offsets_command(&self, command: &offsets::Command) -> Result<offsets::Outcome> {
+        self.propose_offsets_command(command)?.take().await.ok_or_else(closing)??
     }
 
     /// Puts a positions command into the log behind all that were proposed before; its outcome comes later.
-    pub(crate) fn propose_position(&self, command: &positions::Command) -> Result<PositionOutcome> {
+    pub(crate) fn propose_offsets_command(&self, command: &offsets::Command) -> Result<OffsetsOutcome> {
         let control = self.control_or_refuse()?;
-        let taker = control.positions.propose(command.encode())?;
-        self.mark(&control.positions);
+        let taker = control.offsets.propose(command.encode())?;
+        self.mark(&control.offsets);
         self.flush();
         Ok(taker)
     }
@@ -322,7 +322,7 @@ impl<B: IoBackend> Shard<B> {
     pub async fn start_control(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
         let control = self.control_or_refuse()?;
-        if control.positions.is_damaged() {
+        if control.offsets.is_damaged() {
             tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
         }
         if control.metadata.is_damaged() {
@@ -330,7 +330,7 @@ impl<B: IoBackend> Shard<B> {
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {
-            let positions = &control.positions;
+            let positions = &control.offsets;
             control.metadata.is_serving() && (positions.is_serving() || positions.is_damaged())
         };
         while !is_ready() {

@@ -16,8 +16,8 @@ const OTHERS: &str = "other";
 
 /// What a reader at a position has yet to read of a partition: from which offset on, and how many records. What was deleted
 /// before it was read is not waited for.
-pub fn unread(position: Offset, log_start: Offset, high_watermark: Offset) -> (Offset, u64) {
-    let next = position.max(log_start);
+pub fn unread(committed_offset: Offset, log_start: Offset, high_watermark: Offset) -> (Offset, u64) {
+    let next = committed_offset.max(log_start);
     (next, high_watermark.0.saturating_sub(next.0))
 }
 
@@ -196,8 +196,8 @@ mod tests {
 
     #[test]
     fn a_reader_waits_for_what_is_still_there_and_for_nothing_else() {
-        let unread = |position, start, end| {
-            let (next, records) = unread(Offset(position), Offset(start), Offset(end));
+        let unread = |committed_offset, start, end| {
+            let (next, records) = unread(Offset(committed_offset), Offset(start), Offset(end));
             (next.0, records)
         };
         assert_eq!(unread(7, 0, 10), (7, 3));

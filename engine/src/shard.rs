@@ -399,14 +399,14 @@ impl<B: IoBackend> LogEvents for Shard<B> {
         }
         match (raft_group, &self.control) {
             (RaftGroupId::METADATA, Some(control)) => Some(control.metadata.snapshot()),
-            (RaftGroupId::POSITIONS, Some(control)) => Some(control.positions.snapshot()),
+            (RaftGroupId::POSITIONS, Some(control)) => Some(control.offsets.snapshot()),
             _ => Some(self.partitions.borrow().get(&raft_group)?.machine_snapshot()),
         }
     }
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let control = self.control.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
-        if self.copies.machine_of(raft_group).is_some() { None } else { control.positions.large() }
+        if self.copies.machine_of(raft_group).is_some() { None } else { control.offsets.large() }
     }
 
     fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {

@@ -6,7 +6,7 @@ use flumen_engine::groups::{
     CommitOffsets, CommittedOffset, ConsumerHeartbeat, DescribeConsumerGroups, DescribeGroups, FetchOffsets,
     ListGroups,
 };
-use flumen_engine::positions;
+use flumen_engine::offsets;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Stream};
 use flumen_model::node::limits::CONSUMER_SESSION_MS;
@@ -16,14 +16,14 @@ use flumen_wire::*;
 use std::rc::Rc;
 
 impl<B: IoBackend> Connection<B> {
-    pub(crate) async fn commit_positions(&self, request: CommitAsMemberRequest) -> Result<()> {
+    pub(crate) async fn commit_offsets(&self, request: CommitAsMemberRequest) -> Result<()> {
         let view = self.shard.view();
         let entry = |position: Position| {
             let home = view.partition_ref(position.group).ok_or_else(|| {
                 let message = format!("there is no group {}: refresh the metadata", position.group);
                 Error::new(Code::UnknownTopic, message)
             })?;
-            Ok(positions::Entry {
+            Ok(offsets::Entry {
                 topic: home.topic,
                 partition: home.partition,
                 offset: position.offset,
@@ -44,10 +44,7 @@ impl<B: IoBackend> Connection<B> {
         self.router.ask_groups(commit).await
     }
 
-    pub(crate) async fn fetch_positions(
-        &self,
-        request: FetchPositionsRequest,
-    ) -> Result<FetchPositionsReply> {
+    pub(crate) async fn fetch_offsets(&self, request: FetchPositionsRequest) -> Result<FetchPositionsReply> {
         self.shard.control_or_refuse()?;
         let name = request.subscription;
         let committed = self.router.ask_groups(FetchOffsets { group: name.clone(), of: None }).await?;
@@ -63,7 +60,7 @@ impl<B: IoBackend> Connection<B> {
             })?;
         }
         let view = self.shard.view();
-        let position = |CommittedOffset { topic, partition, position }| {
+        let position = |CommittedOffset { topic, partition, committed: position }| {
             Some(CommittedPosition {
                 group: view.topic_by_id(topic)?.partition(partition)?.raft_group,
                 offset: position.offset,

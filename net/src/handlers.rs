@@ -189,7 +189,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<DescribeRequest>(correlation, &self.describe(&request).await?))
             }
             AnyRequest::FetchPositions(request) => {
-                Ok(reply::<FetchPositionsRequest>(correlation, &self.fetch_positions(request).await?))
+                Ok(reply::<FetchPositionsRequest>(correlation, &self.fetch_offsets(request).await?))
             }
             AnyRequest::ListSubscriptions(_) => {
                 Ok(reply::<ListSubscriptionsRequest>(correlation, &self.list_subscriptions().await?))
@@ -198,7 +198,7 @@ impl<B: IoBackend> Connection<B> {
                 // Of no member: it counts while the group of that name has none.
                 let request =
                     CommitAsMemberRequest { subscription, member: String::new(), epoch: -1, positions };
-                self.commit_positions(request).await?;
+                self.commit_offsets(request).await?;
                 Ok(reply::<CommitPositionsRequest>(correlation, &Empty))
             }
             AnyRequest::DeleteSubscription(request) => {
@@ -231,7 +231,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<HeartbeatRequest>(correlation, &self.heartbeat(request).await?))
             }
             AnyRequest::CommitAsMember(request) => {
-                self.commit_positions(request).await?;
+                self.commit_offsets(request).await?;
                 Ok(reply::<CommitAsMemberRequest>(correlation, &Empty))
             }
             AnyRequest::Readers(request) => {

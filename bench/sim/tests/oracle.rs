@@ -351,12 +351,12 @@ fn positions(asked: u64, acked: bool, kept: Option<u64>) -> Option<Promise> {
     let ids = [history.acked(0), history.acked(1)];
     let reader = history.oracle.reader_begins(Some("s"), 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(ids[0]), 80);
-    history.oracle.positions.asked("s", history.key, asked);
+    history.oracle.subscriptions.asked("s", history.key, asked);
     if acked {
-        history.oracle.positions.acked("s", history.key, asked);
+        history.oracle.subscriptions.acked("s", history.key, asked);
     }
     let found: Vec<_> = kept.map(|offset| (16, offset)).into_iter().collect();
-    history.oracle.positions_found("s", &found, true);
+    history.oracle.subscription_offsets_found("s", &found, true);
     history.found()
 }
 

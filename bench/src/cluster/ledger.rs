@@ -58,7 +58,7 @@ pub(super) enum Event {
     /// It is kept.
     Committed { partition: usize, position: u64 },
     /// What the group is told to go on from.
-    Position { partition: usize, told: u64 },
+    OffsetFetched { partition: usize, told: u64 },
 }
 
 struct Writer {
@@ -173,7 +173,7 @@ impl Ledger {
                 self.commits += 1;
                 self.partitions[partition].committed = position;
             }
-            Event::Position { partition, told } => self.judge_position(at_ms, partition, told),
+            Event::OffsetFetched { partition, told } => self.judge_position(at_ms, partition, told),
         }
     }
 

@@ -27,7 +27,7 @@ fn history() -> Vec<Event> {
     history.extend([acked(0, 5..10, None), acked(1, 5..10, Some(15))]);
     history.extend([End { partition: 0, known: 20, told: 20 }, Committing { partition: 0, position: 12 }]);
     history.extend([Committed { partition: 0, position: 12 }, Committing { partition: 0, position: 15 }]);
-    history.extend([12, 15].map(|told| Position { partition: 0, told }));
+    history.extend([12, 15].map(|told| OffsetFetched { partition: 0, told }));
     for by in AT_END {
         history.extend(read(by, &log()));
         history.push(AtEnd { by, partition: 0 });
@@ -149,8 +149,8 @@ fn a_refused_first_batch_whose_second_was_taken_is_skipped() {
 #[test]
 fn offsets_that_run_back_are_found_wherever_they_are_told() {
     let plant = |event| judge(history().into_iter().chain([event]).collect());
-    assert_eq!(plant(Position { partition: 0, told: 11 }), [Kind::RanBack]);
-    assert_eq!(plant(Position { partition: 0, told: 16 }), [Kind::Phantom]);
+    assert_eq!(plant(OffsetFetched { partition: 0, told: 11 }), [Kind::RanBack]);
+    assert_eq!(plant(OffsetFetched { partition: 0, told: 16 }), [Kind::Phantom]);
     assert_eq!(plant(End { partition: 0, known: 20, told: 19 }), [Kind::RanBack]);
     assert_eq!(plant(OutOfRange { by: Reader::Tail, partition: 0 }), [Kind::RanBack]);
     let mark = Some(log()[11]);

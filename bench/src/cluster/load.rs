@@ -6,7 +6,7 @@ use super::findings::Kind;
 use super::ledger::Reader;
 use super::link::Links;
 use super::scene::{Phase, Scene};
-use super::{native, positions, reader, routes, writer};
+use super::{native, offsets, reader, routes, writer};
 use crate::fault::failed;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
@@ -58,7 +58,7 @@ async fn play(scene: &Arc<Scene>, mut chance: Chance) -> Result<()> {
     if has_natives {
         readers.spawn_local(native::read(scene.clone(), chance.fork()));
     }
-    writers.spawn_local(positions::keep(scene.clone(), chance.fork()));
+    writers.spawn_local(offsets::commit_loop(scene.clone(), chance.fork()));
     // Whoever fails meanwhile ends the run.
     let mut phase = scene.phase.subscribe();
     tokio::select! {

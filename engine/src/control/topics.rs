@@ -1,7 +1,7 @@
 //! Topics: created, altered, grown, deleted. Each is answered when every shard has followed.
 
 use crate::metadata::{AlterTopic, Command, CreateTopic, Metadata, Outcome, Topic, topic_exists};
-use crate::positions;
+use crate::offsets;
 use crate::raft_replica::is_alone;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
@@ -189,9 +189,9 @@ impl<B: IoBackend> Shard<B> {
         self.change(&Command::DeleteTopic { topic }).await?;
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.
-        let positions = &self.control_or_refuse()?.positions;
+        let positions = &self.control_or_refuse()?.offsets;
         if is_alone(&positions.log) && !positions.is_damaged() {
-            self.position_command(&positions::Command::DeleteTopic { topic }).await?;
+            self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
         }
         Ok(())
     }

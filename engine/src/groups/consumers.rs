@@ -5,7 +5,7 @@ use super::{
     Answer, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, Now,
 };
 use crate::control::Control;
-use crate::positions::Subscription;
+use crate::offsets::Subscription;
 use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::Result;
@@ -21,10 +21,10 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Answer> {
         let (call, taker) = control.desk.wait();
         let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
-        control.positions.with(|positions| {
-            let stored = positions.subscription(&ask.group).and_then(Subscription::generation);
+        control.offsets.with(|offsets| {
+            let stored = offsets.subscription(&ask.group).and_then(Subscription::generation);
             let mut coordinator = control.desk.coordinator.borrow_mut();
-            coordinator.know_settings(positions.group_settings().clone());
+            coordinator.know_settings(offsets.group_settings().clone());
             coordinator.consumer_heartbeat(now, call, ask, chance, stored);
         });
         self.carry_out(control);
@@ -36,8 +36,8 @@ impl<B: IoBackend> Control<B> {
     pub(super) fn list_consumer_groups(&self) -> Vec<(Box<str>, ConsumerStatus)> {
         let live = self.desk.coordinator.borrow();
         // One that is not durable yet is told of a moment later.
-        self.positions.with(|positions| {
-            let groups = positions.subscriptions().filter_map(|(name, group)| {
+        self.offsets.with(|offsets| {
+            let groups = offsets.subscriptions().filter_map(|(name, group)| {
                 let status = live.consumer_status(name.as_str(), group.generation())?;
                 Some((name.as_str().into(), status))
             });
@@ -50,9 +50,9 @@ impl<B: IoBackend> Control<B> {
         ask: &DescribeConsumerGroups,
     ) -> Vec<Result<ConsumerGroupDescription>> {
         let live = self.desk.coordinator.borrow();
-        self.positions.with(|positions| {
+        self.offsets.with(|offsets| {
             let describe = |group: &String| {
-                let last = positions.subscription(group).and_then(Subscription::generation);
+                let last = offsets.subscription(group).and_then(Subscription::generation);
                 live.describe_consumers(group, last)
             };
             ask.groups.iter().map(describe).collect()

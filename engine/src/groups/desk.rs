@@ -9,14 +9,14 @@ use super::{
     unknown_group,
 };
 use crate::control::Control;
-use crate::oneshot::{Giver, Taker, oneshot};
-use crate::positions::{
-    Bounds, Command, Commit, Entry, Generation, Positions, SetGeneration, Subscription, SubscriptionName,
+use crate::offsets::{
+    Bounds, Command, Commit, Entry, Generation, Offsets, SetGeneration, Subscription, SubscriptionName,
 };
+use crate::oneshot::{Giver, Taker, oneshot};
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
-use flumen_model::node::limits::{Limits, POSITIONS_BYTES_MAX, POSITIONS_JOURNAL_PART};
+use flumen_model::node::limits::{Limits, OFFSETS_BYTES_MAX, OFFSETS_JOURNAL_DIVISOR};
 use flumen_model::{Code, Error, Offset, Result, TopicId};
 use flumen_replication::Term;
 use std::cell::{Cell, RefCell};
@@ -136,7 +136,7 @@ impl<B: IoBackend> Shard<B> {
         let control = self.control_or_refuse()?;
         let desk = &control.desk;
         // Damaged positions are told to nobody, and no membership can be kept beside them.
-        let term = control.positions.check_serving()?;
+        let term = control.offsets.check_serving()?;
         if desk.term.get() != Some(term) {
             let message = "the node is taking over the groups, or is ending: try again after a moment";
             return Err(Error::new(Code::NotReady, message));
@@ -150,8 +150,8 @@ impl<B: IoBackend> Shard<B> {
             Ask::JoinGroup(ask) => {
                 let (call, taker) = desk.wait();
                 let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
-                control.positions.with(|positions| {
-                    let stored = positions.subscription(&ask.group).and_then(Subscription::generation);
+                control.offsets.with(|offsets| {
+                    let stored = offsets.subscription(&ask.group).and_then(Subscription::generation);
                     desk.coordinator.borrow_mut().join(now, call, ask, chance, stored);
                 });
                 self.carry_out(control);
@@ -172,8 +172,8 @@ impl<B: IoBackend> Shard<B> {
             Ask::CommitOffsets(ask) => Answer::CommitOffsets(self.commit_offsets(control, ask).await?),
             Ask::FetchOffsets(ask) => {
                 control.check_known(&ask)?;
-                self.confirm_leading(&control.positions).await?;
-                let mut found = control.positions.with(|positions| committed(positions, &ask));
+                self.confirm_leading(&control.offsets).await?;
+                let mut found = control.offsets.with(|offsets| committed(offsets, &ask));
                 control.begin_queues(&ask, &mut found);
                 Answer::FetchOffsets(found)
             }
@@ -212,7 +212,7 @@ impl<B: IoBackend> Shard<B> {
     async fn clear_offsets(&self, control: &Control<B>, request: ClearOffsets) -> Result<()> {
         let ClearOffsets { mut commit, cleared } = request;
         let subscription = SubscriptionName::of_group(&commit.group)?;
-        let is_known = control.positions.with(|positions| positions.subscription(&commit.group).is_some());
+        let is_known = control.offsets.with(|offsets| offsets.subscription(&commit.group).is_some());
         // The member is fenced as if it committed in the cleared partitions too.
         let (committed, mut by_topic) = (commit.offsets.len(), BTreeMap::<_, Vec<_>>::new());
         for (topic, partition) in cleared {
@@ -232,14 +232,14 @@ impl<B: IoBackend> Shard<B> {
         for (topic, partitions) in by_topic {
             let reset = Command::Reset { subscription: subscription.clone(), topic, partitions };
             // The commit follows it in the log, so both are durable when that is.
-            drop(self.propose_position(&reset)?);
+            drop(self.propose_offsets_command(&reset)?);
         }
         self.commit_offsets(control, commit).await
     }
 
     async fn commit_offsets(&self, control: &Control<B>, ask: CommitOffsets) -> Result<()> {
         let now = self.moment();
-        let is_known = control.positions.with(|positions| positions.subscription(&ask.group).is_some());
+        let is_known = control.offsets.with(|offsets| offsets.subscription(&ask.group).is_some());
         control.check_queues(&ask)?;
         // Whatever there is can be moved, but no new native subscription gets such a name.
         let subscription = match ask.is_native && !is_known {
@@ -253,22 +253,22 @@ impl<B: IoBackend> Shard<B> {
             // Consumers that belong to no group: a native subscription would stay for ever.
             let (group, generation) = (subscription.clone(), Generation::of_nobody(now.wall));
             let set = SetGeneration { group, bounds: self.bounds(), generation };
-            drop(self.propose_position(&Command::SetGeneration(set)));
+            drop(self.propose_offsets_command(&Command::SetGeneration(set)));
         }
         let commit = Commit { subscription, time: now.wall, bounds: self.bounds(), entries: ask.offsets };
-        self.position_command(&Command::Commit(commit)).await.map(|_| ())
+        self.commit_offsets_command(&Command::Commit(commit)).await.map(|_| ())
     }
 
     async fn delete_group(&self, control: &Control<B>, group: &str) -> Result<()> {
         let subscription = SubscriptionName::of_group(group)?;
         control.desk.coordinator.borrow().check_delete(group)?;
-        self.position_command(&Command::DeleteSubscription { subscription }).await.map(|_| ())
+        self.commit_offsets_command(&Command::DeleteSubscription { subscription }).await.map(|_| ())
     }
 
     async fn delete_offsets(&self, control: &Control<B>, ask: DeleteOffsets) -> Result<Vec<Result<()>>> {
         check_named(&ask.group)?;
         let name = SubscriptionName::of_group(&ask.group)?;
-        let is_known = control.positions.with(|positions| positions.subscription(&ask.group).is_some());
+        let is_known = control.offsets.with(|offsets| offsets.subscription(&ask.group).is_some());
         if !is_known && !control.desk.coordinator.borrow().has(&ask.group) {
             return Err(unknown_group(&ask.group));
         }
@@ -283,7 +283,7 @@ impl<B: IoBackend> Shard<B> {
             if answer.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
                 let reset = Command::Reset { subscription, topic: topic.topic, partitions };
-                answer = self.position_command(&reset).await.map(|_| ());
+                answer = self.commit_offsets_command(&reset).await.map(|_| ());
             }
             answers.push(answer);
         }
@@ -311,7 +311,7 @@ impl<B: IoBackend> Shard<B> {
     /// Proposed now, so that commits and generations stand in the log as they were decided.
     fn store(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: Why) {
         let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
-        let proposed = self.propose_position(&Command::SetGeneration(set));
+        let proposed = self.propose_offsets_command(&Command::SetGeneration(set));
         let term = self.control().and_then(|control| control.desk.term.get());
         let this = self.clone();
         drop(self.backend.spawn(async move {
@@ -333,16 +333,16 @@ impl<B: IoBackend> Shard<B> {
 
     pub(super) fn bounds(&self) -> Bounds {
         let subscriptions_max = u32::try_from(self.limits.subscriptions_max).unwrap_or(u32::MAX);
-        let of_journal = self.log.journal_bytes() / POSITIONS_JOURNAL_PART;
-        Bounds { subscriptions_max, state_bytes_max: POSITIONS_BYTES_MAX.min(of_journal) }
+        let of_journal = self.log.journal_bytes() / OFFSETS_JOURNAL_DIVISOR;
+        Bounds { subscriptions_max, state_bytes_max: OFFSETS_BYTES_MAX.min(of_journal) }
     }
 }
 
 impl<B: IoBackend> Control<B> {
     fn list_groups(&self) -> Vec<GroupListing> {
-        self.positions.with(|positions| {
+        self.offsets.with(|offsets| {
             let mut groups: BTreeMap<Box<str>, GroupListing> = BTreeMap::new();
-            for (name, subscription) in positions.subscriptions() {
+            for (name, subscription) in offsets.subscriptions() {
                 let empty = GroupListing {
                     group: name.as_str().into(),
                     protocol_type: type_of(subscription),
@@ -365,8 +365,8 @@ impl<B: IoBackend> Control<B> {
         if let Some(description) = self.desk.coordinator.borrow().describe(group) {
             return Ok(description);
         }
-        self.positions.with(|positions| {
-            let subscription = positions.subscription(group).ok_or_else(|| unknown_group(group))?;
+        self.offsets.with(|offsets| {
+            let subscription = offsets.subscription(group).ok_or_else(|| unknown_group(group))?;
             Ok(GroupDescription {
                 status: self.status_of_stored(group),
                 protocol_type: type_of(subscription),
@@ -381,20 +381,23 @@ fn type_of(subscription: &Subscription) -> Box<str> {
     subscription.generation().map(|generation| generation.protocol_type.clone()).unwrap_or_default()
 }
 
-fn committed(positions: &Positions, ask: &FetchOffsets) -> Vec<CommittedOffset> {
-    let Some(subscription) = positions.subscription(&ask.group) else { return Vec::new() };
-    let of = |topic, partition, position: &crate::positions::Position| CommittedOffset {
+fn committed(offsets: &Offsets, ask: &FetchOffsets) -> Vec<CommittedOffset> {
+    let Some(subscription) = offsets.subscription(&ask.group) else { return Vec::new() };
+    let of = |topic, partition, committed_offset: &crate::offsets::OffsetAndMetadata| CommittedOffset {
         topic,
         partition,
-        position: position.clone(),
+        committed: committed_offset.clone(),
     };
     match &ask.of {
-        None => {
-            subscription.positions().map(|(topic, number, position)| of(topic, number, position)).collect()
-        }
+        None => subscription
+            .offsets()
+            .map(|(topic, number, committed_offset)| of(topic, number, committed_offset))
+            .collect(),
         Some(wanted) => {
             let found = wanted.iter().filter_map(|&(topic, number)| {
-                subscription.position(topic, number).map(|position| of(topic, number, position))
+                subscription
+                    .committed_offset(topic, number)
+                    .map(|committed_offset| of(topic, number, committed_offset))
             });
             found.collect()
         }

@@ -5,7 +5,7 @@ use super::desk::closing;
 use super::{Coordinator, Settings};
 use crate::control::Control;
 use crate::metadata::Metadata;
-use crate::positions::{Command, Positions, SubscriptionName};
+use crate::offsets::{Command, Offsets, SubscriptionName};
 use crate::raft_replica::is_alone;
 use crate::shard::Shard;
 use crate::state_machine::{ReplicatedStateMachine, StateMachine};
@@ -27,7 +27,7 @@ impl<B: IoBackend> Shard<B> {
     /// Coordinates the groups from now on, whenever this node leads them.
     pub(crate) fn begin_groups(self: &Rc<Self>) {
         let Some(control) = self.control() else { return };
-        if let Some(term) = control.positions.serving_term() {
+        if let Some(term) = control.offsets.serving_term() {
             self.take_over_groups(control, term);
         }
         let this = self.clone();
@@ -38,13 +38,13 @@ impl<B: IoBackend> Shard<B> {
     fn take_over_groups(&self, control: &Control<B>, term: Term) {
         control.desk.close(&moved());
         let now = self.moment();
-        control.positions.with(|positions| {
+        control.offsets.with(|offsets| {
             let mut coordinator = control.desk.coordinator.borrow_mut();
             *coordinator = Coordinator::new(Settings::of(&self.limits));
-            coordinator.know_settings(positions.group_settings().clone());
+            coordinator.know_settings(offsets.group_settings().clone());
             coordinator.know(self.view());
-            control.desk.shares.take_over(positions, now.mono);
-            let groups = positions.subscriptions().filter(|(_, subscription)| subscription.has_members());
+            control.desk.shares.take_over(offsets, now.mono);
+            let groups = offsets.subscriptions().filter(|(_, subscription)| subscription.has_members());
             for (name, stored) in groups.filter_map(|(name, group)| Some((name, group.generation()?))) {
                 coordinator.restore(now, name, stored);
             }
@@ -61,8 +61,8 @@ impl<B: IoBackend> Shard<B> {
         let began = self.backend.now();
         let mut expire_at = began.plus(EXPIRE_EVERY);
         while !self.closing.get() {
-            let news = select2(desk.earlier.notified(), control.positions.turned.notified());
-            let Some(term) = control.positions.serving_term() else {
+            let news = select2(desk.earlier.notified(), control.offsets.turned.notified());
+            let Some(term) = control.offsets.serving_term() else {
                 if desk.term.get().is_some() {
                     desk.close(&moved());
                 }
@@ -94,7 +94,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Deletes positions in deleted topics, which another node may have deleted. One that is alone does that with the topic.
     fn forget_deleted(&self, control: &Control<B>) {
-        if is_alone(&control.positions.log) {
+        if is_alone(&control.offsets.log) {
             return;
         }
         let view = control.metadata.with(Metadata::view);
@@ -103,7 +103,7 @@ impl<B: IoBackend> Shard<B> {
         for topic in view.tombstones().map(|tombstone| tombstone.topic) {
             if forgotten.insert(topic) {
                 // If it is lost with the leadership, the next leader does it.
-                drop(self.propose_position(&Command::DeleteTopic { topic }));
+                drop(self.propose_offsets_command(&Command::DeleteTopic { topic }));
             }
         }
     }
@@ -144,7 +144,7 @@ impl<B: IoBackend> Shard<B> {
         // Nobody could use a group while its node was off, or lay in a backup.
         let unused_ms =
             if uptime < Duration::from_millis(retention_ms / GRACE_PART) { u64::MAX } else { retention_ms };
-        let all = control.positions.with(Positions::clone);
+        let all = control.offsets.with(Offsets::clone);
         let mut looked = 0;
         for (name, subscription) in all.subscriptions() {
             looked += 1 + subscription.count() / 16;
@@ -155,7 +155,7 @@ impl<B: IoBackend> Shard<B> {
             for command in self.expired(control, name, now, unused_ms) {
                 tracing::info!(group = %name, "positions that nobody has used for long are forgotten");
                 // Whatever is refused now is found again next time.
-                drop(self.propose_position(&command));
+                drop(self.propose_offsets_command(&command));
             }
         }
     }
@@ -172,8 +172,8 @@ impl<B: IoBackend> Shard<B> {
             return Vec::new();
         }
         let coordinator = control.desk.coordinator.borrow();
-        control.positions.with(|positions| {
-            let Some(known) = positions.subscription(name.as_str()) else { return Vec::new() };
+        control.offsets.with(|offsets| {
+            let Some(known) = offsets.subscription(name.as_str()) else { return Vec::new() };
             if !coordinator.has(name.as_str()) {
                 return match known.is_unused(name, now, unused_ms) {
                     true => vec![Command::DeleteSubscription { subscription: name.clone() }],

@@ -4,7 +4,7 @@
 use super::{CommitOffsets, CommittedOffset, FetchOffsets, Leave, LeaveGroup};
 use crate::control::Control;
 use crate::metadata::{Metadata, MetadataView, Topic};
-use crate::positions::{Position, Subscription};
+use crate::offsets::{OffsetAndMetadata, Subscription};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, TopicId, UnixMillis};
@@ -32,8 +32,8 @@ impl<B: IoBackend> Shard<B> {
         let mut expelled = false;
         for queue in view.topics_unlike(&before).filter(|topic| topic.settings.is_queue()) {
             let name = queue.name.as_str();
-            let since = control.positions.with(|positions| {
-                let generation = positions.subscription(name).and_then(Subscription::generation);
+            let since = control.offsets.with(|offsets| {
+                let generation = offsets.subscription(name).and_then(Subscription::generation);
                 generation.map(|generation| generation.since)
             });
             let is_new = match known.ids.insert(name.into(), queue.id) {
@@ -58,22 +58,22 @@ impl<B: IoBackend> Shard<B> {
 
     /// While this stays the same, so does [`Shard::taken`].
     pub fn taken_version(&self) -> Option<(u64, u64)> {
-        let control = self.control().filter(|control| control.positions.is_serving())?;
-        Some((control.positions.log.state().start.index.0, control.metadata.with(Metadata::view).version()))
+        let control = self.control().filter(|control| control.offsets.is_serving())?;
+        Some((control.offsets.log.state().start.index.0, control.metadata.with(Metadata::view).version()))
     }
 
     /// How far the records of queues are taken, as far as this node coordinates the groups: they may go.
     pub fn taken(&self) -> Vec<(RaftGroupId, Offset)> {
-        let Some(control) = self.control().filter(|control| control.positions.is_serving()) else {
+        let Some(control) = self.control().filter(|control| control.offsets.is_serving()) else {
             return Vec::new();
         };
         let view = control.metadata.with(Metadata::view);
         let mut taken = Vec::new();
-        control.positions.with(|positions| {
+        control.offsets.with(|offsets| {
             for topic in view.topics().filter(|topic| topic.settings.is_queue()) {
-                let Some(owner) = positions.subscription(topic.name.as_str()) else { continue };
+                let Some(owner) = offsets.subscription(topic.name.as_str()) else { continue };
                 taken.extend(topic.partitions.iter().filter_map(|partition| {
-                    Some((partition.raft_group, owner.position(topic.id, partition.number)?.offset))
+                    Some((partition.raft_group, owner.committed_offset(topic.id, partition.number)?.offset))
                 }));
             }
         });
@@ -112,8 +112,9 @@ impl<B: IoBackend> Control<B> {
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
             if listed.insert((topic, partition)) {
                 let (offset, time) = (Offset(0), UnixMillis(0));
-                let position = Position { offset, leader_epoch: -1, metadata: "".into(), time };
-                found.push(CommittedOffset { topic, partition, position });
+                let committed_offset =
+                    OffsetAndMetadata { offset, leader_epoch: -1, metadata: "".into(), time };
+                found.push(CommittedOffset { topic, partition, committed: committed_offset });
             }
         }
     }
@@ -123,9 +124,9 @@ impl<B: IoBackend> Control<B> {
         let is_member = !ask.member.is_empty() || ask.is_native;
         let Some(queue) = self.queue_of(&ask.group).filter(|_| !is_member) else { return Ok(()) };
         let known = |(topic, partition): (TopicId, _)| {
-            self.positions.with(|positions| {
-                let owner = positions.subscription(&ask.group)?;
-                Some(owner.position(topic, partition)?.offset)
+            self.offsets.with(|offsets| {
+                let owner = offsets.subscription(&ask.group)?;
+                Some(owner.committed_offset(topic, partition)?.offset)
             })
         };
         let passes_by = ask

@@ -2,7 +2,7 @@
 
 use super::{AlterGroupSettings, ConsumerSettings, ListGroupSettings, check_named};
 use crate::control::Control;
-use crate::positions::{Command, SubscriptionName, UpdateSettings};
+use crate::offsets::{Command, SubscriptionName, UpdateSettings};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
 use flumen_log::superblock::Feature;
@@ -23,15 +23,15 @@ impl<B: IoBackend> Shard<B> {
             let message = "the coordinator has not seen yet that group settings are enabled: retry";
             return Err(Error::new(Code::NotReady, message));
         }
-        control.positions.check_serving()?;
+        control.offsets.check_serving()?;
         let update = UpdateSettings { group, bounds: self.bounds(), updates: request.updates };
-        self.position_command(&Command::UpdateSettings(update)).await.map(drop)
+        self.commit_offsets_command(&Command::UpdateSettings(update)).await.map(drop)
     }
 }
 
 impl<B: IoBackend> Control<B> {
     pub(super) fn list_group_settings(&self, request: &ListGroupSettings) -> Vec<(String, ConsumerSettings)> {
-        let all = self.positions.with(|positions| positions.group_settings().clone());
+        let all = self.offsets.with(|offsets| offsets.group_settings().clone());
         let entry = |(group, settings): (&SubscriptionName, &ConsumerSettings)| {
             (group.as_str().to_owned(), settings.clone())
         };

@@ -6,7 +6,7 @@ use super::{
     ShareMembers, check_named,
 };
 use crate::control::Control;
-use crate::positions::{Command, Generation, Positions, SetGeneration, Subscription, SubscriptionName};
+use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use crate::shard::Shard;
 use flumen_io::local::Notify;
 use flumen_io::{IoBackend, Mono};
@@ -34,8 +34,8 @@ pub(super) struct ShareDesk {
 struct Changing<'a>(&'a ShareDesk, &'a str);
 
 impl ShareDesk {
-    pub(super) fn take_over(&self, positions: &Positions, now: Mono) {
-        let mut generations = positions.subscriptions().filter_map(|(_, group)| group.generation());
+    pub(super) fn take_over(&self, offsets: &Offsets, now: Mono) {
+        let mut generations = offsets.subscriptions().filter_map(|(_, group)| group.generation());
         if generations.any(Generation::is_of_share_group) {
             self.partial_until.set(now.plus(HEARD_WITHIN));
         }
@@ -78,7 +78,7 @@ impl<B: IoBackend> Shard<B> {
         check_named(&ask.group)?;
         let group = SubscriptionName::of_group(&ask.group)?;
         let _turn = control.desk.shares.turn_of(&ask.group).await;
-        control.positions.check_serving()?;
+        control.offsets.check_serving()?;
         let before = control.share_group(&ask.group);
         if before.is_none() && control.is_consumer_group(&group) {
             let message = format!(
@@ -89,26 +89,26 @@ impl<B: IoBackend> Shard<B> {
         let mut after = before.clone().unwrap_or_default().altered(&ask.change)?;
         after.update_partition_counts(&self.view(), self.moment().wall);
         if before.as_ref() == Some(&after) {
-            return self.confirm_leading(&control.positions).await.map(|()| after);
+            return self.confirm_leading(&control.offsets).await.map(|()| after);
         }
         // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
         let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
         after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
         let generation = after.generation(self.moment().wall);
         let set = SetGeneration { group, bounds: self.bounds(), generation };
-        self.position_command(&Command::SetGeneration(set)).await.map(|_| after)
+        self.commit_offsets_command(&Command::SetGeneration(set)).await.map(|_| after)
     }
 }
 
 impl<B: IoBackend> Control<B> {
     fn share_group(&self, group: &str) -> Option<ShareGroup> {
-        self.positions.with(|positions| ShareGroup::of(positions.subscription(group)?.generation()?))
+        self.offsets.with(|offsets| ShareGroup::of(offsets.subscription(group)?.generation()?))
     }
 
     /// Whether a name is a share group's, as far as this node knows.
     pub fn is_share_group(&self, group: &str) -> bool {
-        self.positions.with(|positions| {
-            positions
+        self.offsets.with(|offsets| {
+            offsets
                 .subscription(group)
                 .and_then(Subscription::generation)
                 .is_some_and(Generation::is_of_share_group)
@@ -118,7 +118,7 @@ impl<B: IoBackend> Control<B> {
     /// Whether it has members or positions.
     fn is_consumer_group(&self, group: &SubscriptionName) -> bool {
         let name = group.as_str();
-        self.positions.with(|positions| positions.subscription(name).is_some_and(|known| known.count() > 0))
+        self.offsets.with(|offsets| offsets.subscription(name).is_some_and(|known| known.count() > 0))
             || self.desk.coordinator.borrow().has(name)
             || self.desk.is_busy(group)
     }

@@ -11,8 +11,8 @@ use crate::control::Control;
 use crate::figures::Figures;
 use crate::leadership::News;
 use crate::metadata::{Metadata, MetadataView, state_replica};
+use crate::offsets::Offsets;
 use crate::partition::{Machine, Partition, log_start_of, sequence_of};
-use crate::positions::Positions;
 use crate::state_machine::ReplicatedStateMachine;
 use crate::table::RaftGroupTable;
 use bytes::BytesMut;
@@ -54,7 +54,7 @@ pub fn batch_bytes_max(journal_file_bytes: u64) -> usize {
 /// The state machines as they are rebuilt.
 pub(crate) struct Machines {
     pub(crate) metadata: Metadata,
-    pub(crate) positions: Positions,
+    pub(crate) offsets: Offsets,
     pub(crate) partitions: BTreeMap<RaftGroupId, Machine>,
     producers_max: usize,
 }
@@ -64,7 +64,7 @@ impl Machines {
     pub(crate) fn new(limits: &flumen_model::node::limits::Limits) -> Machines {
         Machines {
             metadata: Metadata::new(),
-            positions: Positions::new(),
+            offsets: Offsets::new(),
             partitions: BTreeMap::new(),
             producers_max: limits.producers_per_partition_max,
         }
@@ -87,7 +87,7 @@ impl Replay for Machines {
                 self.metadata = Metadata::restore(&state.machine)?
             }
             RaftGroupId::POSITIONS if !state.machine.is_empty() => {
-                self.positions = Positions::restore(&state.machine)?
+                self.offsets = Offsets::restore(&state.machine)?
             }
             _ if raft_group.is_state() => {}
             _ => {
@@ -103,7 +103,7 @@ impl Replay for Machines {
                 refuse_unknown(self.metadata.apply(entry.index.0, &entry.data))?;
             }
             (RaftGroupId::POSITIONS, EntryKind::Command) => {
-                refuse_unknown(self.positions.apply(entry.index.0, &entry.data))?;
+                refuse_unknown(self.offsets.apply(entry.index.0, &entry.data))?;
             }
             (_, EntryKind::Batch) => {
                 let view = BatchView::parse(&entry.data)?;
@@ -284,7 +284,7 @@ impl<B: IoBackend> Shard<B> {
         let (log, driver) = parts(RaftGroupId::POSITIONS);
         Control::new(
             metadata,
-            ReplicatedStateMachine::new(log, driver, machines.positions),
+            ReplicatedStateMachine::new(log, driver, machines.offsets),
             self.node,
             &self.limits,
         )
@@ -295,7 +295,7 @@ impl<B: IoBackend> Shard<B> {
         self.partitions().iter().for_each(|partition| self.advance(&**partition, None));
         if let Some(control) = &self.control {
             self.advance(&control.metadata, None);
-            self.advance(&control.positions, None);
+            self.advance(&control.offsets, None);
         }
         self.flush();
     }

@@ -123,7 +123,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if let Some(control) = self.control() {
             self.find_way(&control.metadata);
-            self.find_way(&control.positions);
+            self.find_way(&control.offsets);
         }
     }
 

@@ -120,7 +120,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Option<T> {
         match (raft_group, &self.control) {
             (RaftGroupId::METADATA, Some(control)) => Some(look(&control.metadata)),
-            (RaftGroupId::POSITIONS, Some(control)) => Some(look(&control.positions)),
+            (RaftGroupId::POSITIONS, Some(control)) => Some(look(&control.offsets)),
             _ => {
                 let partition = self.partitions.borrow().get(&raft_group).cloned();
                 partition.map(|partition| look(&*partition))

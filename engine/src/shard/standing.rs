@@ -57,7 +57,7 @@ impl<B: IoBackend> Shard<B> {
         self.partitions().iter().for_each(|partition| standing.add(&**partition));
         if let Some(control) = &self.control {
             standing.add_followers(&control.metadata);
-            standing.add_followers(&control.positions);
+            standing.add_followers(&control.offsets);
             let controller = self.leader_of(RaftGroupId::METADATA);
             standing.controls = Some(controller == Some(self.node));
             standing.lacks_controller = controller.is_none();

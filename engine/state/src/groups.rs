@@ -20,7 +20,7 @@ mod subscribed;
 #[cfg(test)]
 mod tests;
 
-pub use crate::positions::Protocol;
+pub use crate::offsets::Protocol;
 pub use ask::{
     AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
     ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,

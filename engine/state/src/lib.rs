@@ -4,6 +4,6 @@
 
 pub mod groups;
 pub mod metadata;
-pub mod positions;
+pub mod offsets;
 pub mod producers;
 pub mod shares;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use flumen_engine::groups::*;
-use flumen_engine::positions::Entry;
+use flumen_engine::offsets::Entry;
 use flumen_engine::retention::{ClusterTime, RetentionPolicy};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
@@ -168,7 +168,7 @@ pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64)
 
 pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
     let found = shard.ask(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
-    let position = &found.first()?.position;
+    let position = &found.first()?.committed;
     assert_eq!((position.leader_epoch, &*position.metadata), (5, "kept"));
     Some(position.offset.0)
 }

@@ -4,7 +4,7 @@ use super::common::*;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::*;
-use flumen_engine::positions::Entry;
+use flumen_engine::offsets::Entry;
 use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::{Code, Offset, PartitionNumber, Result, TopicId};
@@ -35,7 +35,7 @@ async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
     assert_eq!(found.len(), PARTITIONS as usize);
     for (partition, committed) in (0..).zip(found) {
         let offset = offset + u64::from(partition);
-        assert_eq!((committed.partition.0, committed.position.offset.0), (partition, offset));
+        assert_eq!((committed.partition.0, committed.committed.offset.0), (partition, offset));
     }
 }
 

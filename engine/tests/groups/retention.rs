@@ -4,7 +4,7 @@ use super::common::*;
 use bytes::Bytes;
 use flumen_engine::Shard;
 use flumen_engine::groups::*;
-use flumen_engine::positions::Entry;
+use flumen_engine::offsets::Entry;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemMachine};
 use flumen_model::node::limits::Limits;
@@ -32,7 +32,7 @@ async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: boo
 
 fn names(shard: &Shard<MemBackend>) -> BTreeSet<String> {
     let control = shard.control_or_refuse().unwrap();
-    control.positions.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
+    control.offsets.with(|all| all.subscriptions().map(|(name, _)| name.to_string()).collect())
 }
 
 fn set(names: &[&str]) -> BTreeSet<String> {

@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, NODES};
 use crate::some;
 use flumen_engine::metadata::{AlterTopic, Command};
-use flumen_engine::positions::{self, Bounds, Commit, Entry, SubscriptionName};
+use flumen_engine::offsets::{self, Bounds, Commit, Entry, SubscriptionName};
 use flumen_io::IoBackend;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, UnixMillis};
@@ -21,7 +21,7 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
         leader_epoch: -1,
         metadata: "m".repeat(4000).into(),
     };
-    let commit = positions::Command::Commit(Commit {
+    let commit = offsets::Command::Commit(Commit {
         subscription: SubscriptionName::new("readers").unwrap(),
         time: UnixMillis(1),
         bounds: Bounds { subscriptions_max: 10, state_bytes_max: 1 << 30 },
@@ -29,8 +29,8 @@ async fn commit_positions(cluster: &Cluster, number: u32) {
     });
     loop {
         for shard in cluster.wire.shards() {
-            let leads = shard.control().unwrap().positions.is_serving();
-            if leads && shard.position_command(&commit).await.is_ok() {
+            let leads = shard.control().unwrap().offsets.is_serving();
+            if leads && shard.commit_offsets_command(&commit).await.is_ok() {
                 return;
             }
         }
@@ -43,7 +43,7 @@ fn states(cluster: &Cluster) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     let of = |shard: &std::rc::Rc<_>| {
         let shard: &std::rc::Rc<flumen_engine::Shard<_>> = shard;
         let control = shard.control().unwrap();
-        (control.metadata.with(|state| state.snapshot()), control.positions.with(|state| state.snapshot()))
+        (control.metadata.with(|state| state.snapshot()), control.offsets.with(|state| state.snapshot()))
     };
     cluster.wire.shards().iter().map(of).collect()
 }

@@ -24,7 +24,7 @@ use queue::QueueCommand;
 use records::{ConsumeArgs, ProduceArgs};
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
-use topic::{SubscriptionCommand, TopicCommand};
+use topic::{GroupCommand, TopicCommand};
 
 /// A durable log in one binary.
 #[derive(Parser, Clone, Debug)]
@@ -82,7 +82,7 @@ pub(crate) enum Command {
     Consume(ConsumeArgs),
     /// List, describe, move and delete groups and named subscriptions.
     #[command(subcommand, visible_alias = "group", aliases = ["groups", "subscriptions"])]
-    Subscription(SubscriptionCommand),
+    Subscription(GroupCommand),
     /// Show what a running node is doing.
     Status,
     /// Show and check the nodes of a cluster; balance, empty and remove them.

@@ -6,16 +6,16 @@ mod backup;
 mod bench;
 mod check;
 mod cluster;
+mod committer;
 mod consume;
 pub(crate) mod format;
-mod keeper;
+mod group;
 pub(crate) mod lines;
 mod orders;
 mod produce;
 mod queue;
 mod recover;
 pub(crate) mod status;
-mod subscription;
 mod topic;
 
 pub(crate) use bench::run as bench;
@@ -36,7 +36,7 @@ fn answer(cli: &Cli) -> Result<Exit> {
     match &cli.command {
         Command::Topic(command) => topic::run(command, &servers()?, form)?,
         Command::Queue(command) => return queue::run(command, &servers()?, form),
-        Command::Subscription(command) => subscription::run(command, &servers()?, form)?,
+        Command::Subscription(command) => group::run(command, &servers()?, form)?,
         Command::Backup(args) => return backup::run(args, &servers()?, form),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,

@@ -9,14 +9,14 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-const KEEPERS: [&str; 2] = ["--group", "--subscription"];
+const COMMIT_FLAGS: [&str; 2] = ["--group", "--subscription"];
 
 fn spawn(node: &Node, args: &[&str]) -> Ended {
     Ended(node.command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
 /// Of the first partition; 0 while there is none.
-fn position(node: &Node, name: &str) -> u64 {
+fn committed_offset(node: &Node, name: &str) -> u64 {
     let described = serde_json::from_slice(&node.run(&["--json", "group", "describe", name]).stdout);
     described.ok().and_then(|it: serde_json::Value| it["positions"][0]["offset"].as_u64()).unwrap_or(0)
 }
@@ -53,13 +53,13 @@ fn with_a_full_pipe_exactly_the_written_records_are_kept_and_a_signal_cuts_none(
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &lines(0, 30_000));
-    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+    for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         let mut reading = spawn(&node, &["consume", "t", flag, name, "-o", "start"]);
-        until("what is in the pipe is kept", || position(&node, name) > 1000);
+        until("what is in the pipe is kept", || committed_offset(&node, name) > 1000);
         terminate(&mut reading);
         let mut printed = String::new();
         reading.0.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
-        assert!(printed == lines(0, position(&node, name)), "{flag}");
+        assert!(printed == lines(0, committed_offset(&node, name)), "{flag}");
         assert!(printed + &node.ok(&["consume", "t", flag, name, "-e"]) == lines(0, 30_000), "{flag}");
     }
 }
@@ -70,7 +70,7 @@ fn a_record_that_could_not_be_written_is_not_kept() {
     node.ok(&["topic", "create", "t"]);
     let text = format!("{}\n2\n", "x".repeat(100_000));
     node.produce(&["t"], &text);
-    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+    for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         let args = ["consume", "t", flag, name, "-o", "start", "-e"];
         let full = File::options().write(true).open("/dev/full").unwrap();
         assert_says(&node.command(&args).stdout(full).output().unwrap(), 74, "cannot be written");
@@ -80,7 +80,7 @@ fn a_record_that_could_not_be_written_is_not_kept() {
 
 #[test]
 fn a_signal_ends_a_reader_whose_node_is_gone_and_it_says_what_is_not_kept() {
-    for flag in KEEPERS {
+    for flag in COMMIT_FLAGS {
         let (_directory, node) = node();
         node.ok(&["topic", "create", "t"]);
         node.produce(&["t"], &lines(0, 30_000));
@@ -170,7 +170,7 @@ fn a_running_reader_of_any_kind_reads_an_added_partition_from_its_start() {
         until("the added partition is read", || reading.0.try_wait().unwrap().is_some());
         assert_eq!(sorted(&output.join().unwrap()), [1, 2, 3]);
     }
-    for (flag, name) in KEEPERS.into_iter().zip(["g", "s"]) {
+    for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         assert_eq!(node.ok(&["consume", "t", flag, name, "-e"]), "", "{flag} has committed what it printed");
     }
 }
@@ -194,7 +194,7 @@ fn a_gap_that_no_record_follows_is_reported_and_committed() {
     for (topic, setting) in [("log", "queue=false"), ("jobs", "queue=true")] {
         node.ok(&["topic", "create", topic, "--set", setting]);
         node.produce(&[topic], &numbers(1, 2));
-        let readers = KEEPERS.map(|flag| (flag, format!("{topic}{flag}")));
+        let readers = COMMIT_FLAGS.map(|flag| (flag, format!("{topic}{flag}")));
         for (flag, name) in &readers {
             node.ok(&["consume", topic, flag, name, "-o", "start", "-e"]);
         }
@@ -202,7 +202,7 @@ fn a_gap_that_no_record_follows_is_reported_and_committed() {
         node.ok(&["topic", "trim", topic, "--partition", "0", "--before", "9"]);
         for (flag, name) in &readers {
             assert_says(&node.run(&["consume", topic, flag, name, "-e"]), 0, "offsets 2 to 8");
-            assert_eq!(position(&node, name), 9, "{name}");
+            assert_eq!(committed_offset(&node, name), 9, "{name}");
         }
     }
 }

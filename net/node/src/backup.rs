@@ -12,7 +12,7 @@ use crate::directory::{format, journal_specs, shard_spec, take};
 use flumen_engine::Feature;
 use flumen_engine::backup::{BackupShard, Original};
 use flumen_engine::metadata::{Metadata, MetadataView};
-use flumen_engine::positions::Positions;
+use flumen_engine::offsets::Offsets;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupState;
 use flumen_log::journal::{JournalSpec, sparse};
@@ -62,8 +62,8 @@ pub async fn back_up<B: IoBackend>(
 ) -> Result<Made> {
     let _lock = take(backend, config).await.map_err(|error| in_use(config, error))?;
     let moment = UnixMillis(backend.wall_ms());
-    let positions = image(original, RaftGroupId::POSITIONS).await?;
-    let committed = Positions::restore(&positions.machine)?;
+    let offsets = image(original, RaftGroupId::POSITIONS).await?;
+    let committed = Offsets::restore(&offsets.machine)?;
     let metadata = image(original, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
     let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
@@ -116,7 +116,7 @@ pub async fn back_up<B: IoBackend>(
             shard.write(copy(number, &mut ends)).await?;
         }
         let machine = committed.alone(moment, &ends).snapshot();
-        first.keep_state(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..positions }).await
+        first.keep_state(RaftGroupId::POSITIONS, &RaftGroupState { machine, ..offsets }).await
     };
     first.write(Box::pin(all)).await?;
     for journal in journal_specs(config, &superblock) {
@@ -127,7 +127,7 @@ pub async fn back_up<B: IoBackend>(
 }
 
 /// The format features that the copy needs. Newer ones are set only where they are used, so that release 0.1.0 opens it.
-fn features(view: &MetadataView, committed: &Positions) -> impl Iterator<Item = Feature> + use<> {
+fn features(view: &MetadataView, committed: &Offsets) -> impl Iterator<Item = Feature> + use<> {
     let names_validation = view.topics().any(|topic| topic.settings.names_compression_validation());
     FEATURES
         .into_iter()

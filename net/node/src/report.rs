@@ -82,7 +82,7 @@ pub struct GroupReport {
     /// Its name.
     pub name: String,
     /// The next offset to read of each partition that it has committed.
-    pub positions: Vec<(TopicId, PartitionNumber, Offset)>,
+    pub committed_offsets: Vec<(TopicId, PartitionNumber, Offset)>,
     /// Partitions that it reads and has not committed yet.
     pub uncommitted: Vec<(TopicId, PartitionNumber)>,
     /// The number of partitions that it reads, without those of deleted topics.

@@ -7,9 +7,8 @@ use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
     FEATURE_MOVES, Init, Join, Member, NodeState, ReplicationFactor, Reshape,
 };
-use flumen_engine::positions::{
-    self, Bounds, Commit, Entry, Generation, GroupMember, Positions, Protocol, SetGeneration,
-    SubscriptionName,
+use flumen_engine::offsets::{
+    self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
 };
 use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::shares::{self, Fate, Reason, Settle, Shares};
@@ -20,7 +19,7 @@ use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    [metadata(), moves(), positions(), checkpoints(), queues()].concat()
+    [metadata(), moves(), committed_offsets(), checkpoints(), queues()].concat()
 }
 
 fn topic() -> TopicId {
@@ -135,7 +134,7 @@ fn announcement() -> Announcement {
     }
 }
 
-fn positions() -> Vec<Seed> {
+fn committed_offsets() -> Vec<Seed> {
     let subscription = || SubscriptionName::new("billing").expect("a legal name");
     let entry = |partition| Entry {
         topic: topic(),
@@ -151,23 +150,23 @@ fn positions() -> Vec<Seed> {
         entries: vec![entry(0), entry(2)],
     };
     let commands = [
-        ("commit", positions::Command::Commit(commit)),
-        ("delete", positions::Command::DeleteSubscription { subscription: subscription() }),
-        ("topic", positions::Command::DeleteTopic { topic: topic() }),
+        ("commit", offsets::Command::Commit(commit)),
+        ("delete", offsets::Command::DeleteSubscription { subscription: subscription() }),
+        ("topic", offsets::Command::DeleteTopic { topic: topic() }),
         (
             "reset",
-            positions::Command::Reset {
+            offsets::Command::Reset {
                 subscription: subscription(),
                 topic: topic(),
                 partitions: vec![PartitionNumber(2)],
             },
         ),
-        ("expire", positions::Command::Expire { now: UnixMillis(9), unused_ms: 1 }),
+        ("expire", offsets::Command::Expire { now: UnixMillis(9), unused_ms: 1 }),
         ("generation", generation()),
     ];
     let mut seeds: Vec<_> =
         commands.iter().map(|(name, command)| seed("positions_command", *name, command.encode())).collect();
-    let mut state = Positions::new();
+    let mut state = Offsets::new();
     state.apply(1, &commands[0].1.encode()).expect("it fits");
     seeds.push(seed("positions_snapshot", "one", state.snapshot()));
     state.apply(2, &generation().encode()).expect("it fits");
@@ -176,7 +175,7 @@ fn positions() -> Vec<Seed> {
 }
 
 /// A consumer group with a static member and one without a name.
-fn generation() -> positions::Command {
+fn generation() -> offsets::Command {
     let member = |id: &str, instance: Option<&str>| GroupMember {
         id: id.into(),
         instance: instance.map(Into::into),
@@ -187,7 +186,7 @@ fn generation() -> positions::Command {
         assignment: Bytes::from_static(b"assigned"),
         protocols: vec![Protocol { name: "range".into(), metadata: Bytes::from_static(b"said") }],
     };
-    positions::Command::SetGeneration(SetGeneration {
+    offsets::Command::SetGeneration(SetGeneration {
         group: SubscriptionName::of_group("a group").expect("short enough"),
         bounds: Bounds { subscriptions_max: 10, state_bytes_max: 1 << 20 },
         generation: Generation {

@@ -16,7 +16,7 @@ pub(super) fn seeds() -> Vec<Seed> {
     let mut messages = Messages(Vec::new());
     messages.of_records();
     messages.of_topics();
-    messages.of_positions();
+    messages.of_committed_offsets();
     messages.of_the_node();
     messages.of_leaders();
     seeds.extend(messages.0);
@@ -164,7 +164,7 @@ impl Messages {
         self.0.push(seed("reply", "moved", [&[place], &end[FRAME_HEADER_BYTES..]].concat()));
     }
 
-    fn of_positions(&mut self) {
+    fn of_committed_offsets(&mut self) {
         let position = Position { group: GROUP, offset: Offset(11), leader_epoch: 7, metadata: "m".into() };
         let committed = CommittedPosition {
             group: GROUP,

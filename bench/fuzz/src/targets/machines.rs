@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{self, Init, Member, Metadata};
-use flumen_engine::positions::{self, Positions};
+use flumen_engine::offsets::{self, Offsets};
 use flumen_engine::producers::Producers;
 use flumen_engine::shares::{self, Command, Shares};
 use flumen_log::RaftGroupState;
@@ -88,23 +88,23 @@ fn metadata_comes_back(state: &Metadata) {
     assert_eq!(again.snapshot(), bytes, "and is the same");
 }
 
-pub(super) fn positions_command(data: &[u8]) {
-    if let Ok(command) = positions::Command::decode(data) {
+pub(super) fn offsets_command(data: &[u8]) {
+    if let Ok(command) = offsets::Command::decode(data) {
         assert_eq!(command.encode(), data, "a command has one form");
     }
-    let mut state = Positions::new();
+    let mut state = Offsets::new();
     // What it did is the proposer's business; twice, for what only a second time can go wrong.
     for index in 1..=2 {
         let _ = state.apply(index, data);
     }
     let bytes = state.snapshot();
-    let again = Positions::restore(&bytes).expect("what was saved is restored");
+    let again = Offsets::restore(&bytes).expect("what was saved is restored");
     assert_eq!(again.snapshot(), bytes, "and is the same");
     assert_eq!(again.state_bytes(), state.state_bytes(), "its size is counted as it grows and as it is read");
 }
 
-pub(super) fn positions_snapshot(data: &[u8]) {
-    if let Ok(state) = Positions::restore(data) {
+pub(super) fn offsets_snapshot(data: &[u8]) {
+    if let Ok(state) = Offsets::restore(data) {
         assert_eq!(state.snapshot(), data, "a state has one form");
     }
 }

@@ -89,8 +89,8 @@ impl Fetcher {
             let mut sim = self.shared.lock();
             let to = self.chance.below(sim.oracle.topics.part(place.key).end + 1);
             // Whoever sets it by hand may set it anywhere.
-            sim.oracle.positions.delivered(BY_HAND, place.key, to);
-            sim.oracle.positions.asked(BY_HAND, place.key, to);
+            sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
+            sim.oracle.subscriptions.asked(BY_HAND, place.key, to);
             to
         };
         let position = Position {
@@ -102,7 +102,7 @@ impl Fetcher {
         let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
         if self.asker.ask(ShardId(0), &request).await.got().is_some() {
             self.shared.count("positions set by hand", 1);
-            self.shared.lock().oracle.positions.acked(BY_HAND, place.key, to);
+            self.shared.lock().oracle.subscriptions.acked(BY_HAND, place.key, to);
         }
     }
 

@@ -271,7 +271,7 @@ impl SubscriberAtWork {
             Ok(()) => {
                 sim.stats.count("commits acked", 1);
                 let name = self.own.name.as_deref().expect("it has a name");
-                asked.iter().for_each(|(key, offset)| sim.oracle.positions.acked(name, *key, *offset));
+                asked.iter().for_each(|(key, offset)| sim.oracle.subscriptions.acked(name, *key, *offset));
             }
             Err(error) => sim.stats.count(&format!("commits failed: {:?}", error.code), 1),
         }
@@ -321,12 +321,12 @@ impl Asking<'_> {
                 let at = positions.iter().find(|one| *one.0 == **topic && one.1.0 == number);
                 match (keys.as_slice(), at) {
                     ([key], Some((_, _, offset))) => {
-                        sim.oracle.positions.asked(name, *key, offset.0);
+                        sim.oracle.subscriptions.asked(name, *key, offset.0);
                         asked.push((*key, offset.0));
                     }
                     // The core is looking for its place, or the name has had several lives since it began.
                     (keys, _) => {
-                        keys.iter().for_each(|key| sim.oracle.positions.asked_somewhere(name, *key));
+                        keys.iter().for_each(|key| sim.oracle.subscriptions.asked_somewhere(name, *key));
                     }
                 }
             }

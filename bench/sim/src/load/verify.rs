@@ -62,7 +62,7 @@ pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) ->
     if let Some(unanswered) = first {
         return Err(unanswered);
     }
-    positions(&mut asker, shared).await?;
+    subscription_offsets(&mut asker, shared).await?;
     committed(&mut asker, backend, shared).await
 }
 
@@ -220,13 +220,13 @@ async fn committed(asker: &mut Asker, backend: &MemBackend, shared: &Shared) -> 
     Ok(())
 }
 
-async fn positions(asker: &mut Asker, shared: &Shared) -> Result<(), Unanswered> {
-    let names = shared.lock().oracle.positions.names();
+async fn subscription_offsets(asker: &mut Asker, shared: &Shared) -> Result<(), Unanswered> {
+    let names = shared.lock().oracle.subscriptions.names();
     for name in names {
         let found = kept(asker, &name).await?;
         let mut sim = shared.lock();
         let strict = !sim.plan.has_late_requests();
-        sim.oracle.positions_found(&name, &found, strict);
+        sim.oracle.subscription_offsets_found(&name, &found, strict);
     }
     Ok(())
 }

@@ -12,8 +12,8 @@ mod ledger;
 mod offsets;
 mod order;
 mod part;
-mod positions;
 mod promise;
+mod subscriptions;
 mod topics;
 mod twice;
 
@@ -30,7 +30,7 @@ pub use topics::{Life, Listed, TopicKey, TopicRun, Wish};
 use crate::payload::{Reading, RecordId};
 use delivery::Readers;
 use ledger::Ledger;
-use positions::Positions;
+use subscriptions::SubscriptionOffsets;
 use topics::Topics;
 
 /// Everything that is known.
@@ -41,7 +41,7 @@ pub struct Oracle {
     /// What was sent.
     pub ledger: Ledger,
     /// What subscriptions keep.
-    pub positions: Positions,
+    pub subscriptions: SubscriptionOffsets,
     /// Consumer groups.
     pub groups: Groups,
     readers: Readers,
@@ -180,7 +180,7 @@ impl Oracle {
             let part = self.topics.part_mut(key);
             self.readers.got(reader, key, offset, part, &mut self.findings);
             if let Some(subscription) = self.readers.subscription(reader) {
-                self.positions.delivered(&subscription, key, offset + 1);
+                self.subscriptions.delivered(&subscription, key, offset + 1);
             }
         }
     }
@@ -213,7 +213,7 @@ impl Oracle {
                 for key in both {
                     self.readers.seek(reader, key);
                     if let Some(subscription) = self.readers.subscription(reader) {
-                        self.positions.delivered(&subscription, key, offset + 1);
+                        self.subscriptions.delivered(&subscription, key, offset + 1);
                     }
                 }
                 None
@@ -225,7 +225,7 @@ impl Oracle {
 
     /// A subscriber begins, under a name whose positions are kept or none.
     pub fn reader_begins(&mut self, subscription: Option<&str>, now: u64) -> ReaderId {
-        let kept = subscription.map(|name| self.positions.certain(name)).unwrap_or_default();
+        let kept = subscription.map(|name| self.subscriptions.certain(name)).unwrap_or_default();
         self.readers.begin(subscription, kept, now)
     }
 
@@ -279,7 +279,7 @@ impl Oracle {
     }
 
     /// What the node keeps of a subscription, by group.
-    pub fn positions_found(&mut self, subscription: &str, found: &[(u64, u64)], strict: bool) {
+    pub fn subscription_offsets_found(&mut self, subscription: &str, found: &[(u64, u64)], strict: bool) {
         let mut by_key = std::collections::BTreeMap::new();
         for (group, offset) in found {
             match self.topics.of_raft_group(*group) {
@@ -294,7 +294,7 @@ impl Oracle {
         let topics = &self.topics;
         let live = |key: PartKey| topics.run(key.topic).life == Life::Live;
         let log_start = |key: PartKey| topics.part(key).log_start;
-        self.positions.found(subscription, &by_key, strict, live, log_start, &mut self.findings);
+        self.subscriptions.found(subscription, &by_key, strict, live, log_start, &mut self.findings);
     }
 
     /// All topics of the node. `settled` says that nothing can be under way any more.

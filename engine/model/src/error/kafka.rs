@@ -152,7 +152,7 @@ mod tests {
         MetadataTooLarge,
         LimitReached,
     ];
-    const POSITIONS: &[Code] =
+    const OFFSETS: &[Code] =
         &[UnknownTopic, UnknownMember, IllegalGeneration, FencedInstance, InvalidGroup, MetadataTooLarge];
 
     /// Each API by key, what its requests can meet beside [`ALWAYS`], and the numbers that may ever leave.
@@ -162,7 +162,7 @@ mod tests {
         (2, "ListOffsets", READ, &[1, 3, 6, 35, 42, 56, 78]),
         (3, "Metadata", TOPICS, &[3, 5, 17, 36, 37, 40, 42, 44, 56]),
         (8, "OffsetCommit", COMMITS, &[3, 12, 14, 22, 24, 25, 28, 42, 56, 82, 113]),
-        (9, "OffsetFetch", POSITIONS, &[3, 12, 14, 22, 24, 25, 42, 56, 82]),
+        (9, "OffsetFetch", OFFSETS, &[3, 12, 14, 22, 24, 25, 42, 56, 82]),
         (10, "FindCoordinator", &[], &[14, 42, 56]),
         (11, "JoinGroup", MEMBERS, &[14, 22, 23, 24, 25, 26, 27, 42, 56, 81, 82]),
         (12, "Heartbeat", MEMBERS, &[16, 22, 23, 24, 25, 26, 27, 42, 56, 81, 82]),

@@ -6,7 +6,7 @@ use super::consumer_settings::ConsumerSettings;
 use super::share_group::{
     AlterShareGroup, DescribeShareGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
 };
-use crate::positions::{Entry, Position, Protocol};
+use crate::offsets::{Entry, OffsetAndMetadata, Protocol};
 use bytes::Bytes;
 use flumen_model::{PartitionNumber, Result, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -202,7 +202,7 @@ pub struct CommittedOffset {
     /// The partition.
     pub partition: PartitionNumber,
     /// Offset, leader epoch, metadata and time.
-    pub position: Position,
+    pub committed: OffsetAndMetadata,
 }
 
 /// Asks for all groups.

@@ -23,7 +23,7 @@ use super::ask::{ConsumerHeartbeat, Heard, Leave};
 use super::coordinator::Effect;
 use super::group::{Turn, unknown_member};
 use super::member::Call;
-use crate::positions::Entry;
+use crate::offsets::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
 use member::{Held, Member, Waiting};

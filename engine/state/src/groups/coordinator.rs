@@ -12,10 +12,10 @@ use super::consumer_settings::ConsumerSettings;
 use super::group::{Group, Turn, unknown_member};
 use super::member::Call;
 use crate::metadata::MetadataView;
-use crate::positions::{AllSettings, Generation, Protocol, SubscriptionName};
+use crate::offsets::{AllSettings, Generation, Protocol, SubscriptionName};
 use flumen_model::node::limits::{
     CONSUMER_HEARTBEAT_EVERY_MS, CONSUMER_HEARTBEAT_MS, CONSUMER_WAITING_MS_MIN, GROUP_BYTES_MAX,
-    GROUP_PROTOCOLS_MAX, Limits, POSITIONS_BYTES_MAX,
+    GROUP_PROTOCOLS_MAX, Limits, OFFSETS_BYTES_MAX,
 };
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ impl Settings {
             groups_max: limits.subscriptions_max,
             members_max: limits.group_members_max,
             group_bytes_max: GROUP_BYTES_MAX,
-            bytes_max: POSITIONS_BYTES_MAX,
+            bytes_max: OFFSETS_BYTES_MAX,
             session_ms: (limits.group_session_ms_min, limits.group_session_ms_max),
             first_delay: Duration::from_millis(limits.group_first_delay_ms),
         }

@@ -12,7 +12,7 @@ use super::coordinator::{Effect, Settings};
 use super::member::{Call, Member, millis};
 use super::subscribed::subscribes;
 use crate::metadata::MetadataView;
-use crate::positions::{Generation, Protocol, SubscriptionName};
+use crate::offsets::{Generation, Protocol, SubscriptionName};
 use bytes::Bytes;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
 use std::collections::BTreeMap;

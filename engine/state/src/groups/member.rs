@@ -1,7 +1,7 @@
 //! A member as the coordinator sees it: what it said, which of its calls wait, and until when it counts as alive.
 
 use super::ask::JoinGroup;
-use crate::positions::{GroupMember, Protocol};
+use crate::offsets::{GroupMember, Protocol};
 use bytes::Bytes;
 use flumen_model::Mono;
 use std::time::Duration;

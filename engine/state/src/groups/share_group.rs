@@ -11,7 +11,7 @@ pub use members::ShareMembers;
 pub use settings::{SHARE_SETTINGS, ShareSetting};
 
 use super::ConsumerGroupDescription;
-use crate::positions::Generation;
+use crate::offsets::Generation;
 use flumen_model::node::topic::Change;
 use flumen_model::{Code, Error, Result, TopicId, UnixMillis};
 use rkyv::{Archive, Deserialize, Serialize};

@@ -93,9 +93,9 @@ impl Admin {
 
     /// A subscription's positions.
     pub fn describe_subscription(&mut self, name: &str) -> Result<Subscription> {
-        let positions = self.ask(admin::fetch_positions(name))?.positions;
+        let positions = self.ask(admin::fetch_offsets(name))?.positions;
         let topics = self.ask(admin::metadata(&[]))?;
-        Ok(admin::named_positions(name, &topics, positions))
+        Ok(admin::named_offsets(name, &topics, positions))
     }
 
     /// Moves a subscription in all partitions of a topic to a time or an end. It goes on from there when it starts
@@ -110,7 +110,7 @@ impl Admin {
             }
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
-        self.ask(admin::commit_positions(name, positions)).map(drop)
+        self.ask(admin::commit_offsets(name, positions)).map(drop)
     }
 
     /// Forgets a subscription and its positions.

@@ -66,11 +66,11 @@ pub(crate) fn list_subscriptions() -> Ask<ListSubscriptionsRequest> {
     again(ListSubscriptionsRequest {}, FIRST)
 }
 
-pub(crate) fn fetch_positions(name: &str) -> Ask<FetchPositionsRequest> {
+pub(crate) fn fetch_offsets(name: &str) -> Ask<FetchPositionsRequest> {
     again(FetchPositionsRequest { subscription: name.to_string() }, FIRST)
 }
 
-pub(crate) fn commit_positions(name: &str, positions: Vec<Position>) -> Ask<CommitPositionsRequest> {
+pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> Ask<CommitPositionsRequest> {
     again(CommitPositionsRequest { subscription: name.to_string(), positions }, FIRST)
 }
 
@@ -224,7 +224,7 @@ pub(crate) fn reset_position(partition: &PartitionMetadata, offset: Offset) -> P
 }
 
 /// Names the positions of a subscription by topic and partition.
-pub(crate) fn named_positions(
+pub(crate) fn named_offsets(
     name: &str,
     topics: &MetadataReply,
     positions: Vec<CommittedPosition>,

@@ -119,9 +119,9 @@ impl Admin {
 
     /// A subscription's positions.
     pub async fn describe_subscription(&self, name: &str) -> Result<Subscription> {
-        let positions = self.ask(admin::fetch_positions(name)).await?.positions;
+        let positions = self.ask(admin::fetch_offsets(name)).await?.positions;
         let topics = self.ask(admin::metadata(&[])).await?;
-        Ok(admin::named_positions(name, &topics, positions))
+        Ok(admin::named_offsets(name, &topics, positions))
     }
 
     /// Moves a subscription in all partitions of a topic to a time or an end. It goes on from there when it starts
@@ -136,7 +136,7 @@ impl Admin {
             }
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
-        self.ask(admin::commit_positions(name, positions)).await.map(drop)
+        self.ask(admin::commit_offsets(name, positions)).await.map(drop)
     }
 
     /// Forgets a subscription and its positions.

@@ -22,7 +22,7 @@ use flumen_engine::groups::{
     ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced, TopicOffsets,
 };
 use flumen_engine::metadata::Command;
-use flumen_engine::positions::{Entry, Position};
+use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::producers::{KeptBatch, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
 use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
@@ -164,8 +164,8 @@ structs! {
     Entry { topic partition offset leader_epoch metadata }
     CommitOffsets { group generation member instance is_native offsets }
     FetchOffsets { group of }
-    Position { offset leader_epoch metadata time }
-    CommittedOffset { topic partition position }
+    OffsetAndMetadata { offset leader_epoch metadata time }
+    CommittedOffset { topic partition committed }
     GroupListing { group protocol_type status }
     DescribeGroups { groups }
     GroupDescription { status protocol_type protocol members }

@@ -1,6 +1,6 @@
 //! Flags of `flumen produce` and `flumen consume`: records from lines, and lines from records.
 
-use super::values::{Position, existing_path, partition};
+use super::values::{OffsetSpec, existing_path, partition};
 use crate::verbs::format::Format;
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
@@ -117,7 +117,7 @@ pub(crate) struct ConsumeArgs {
     pub(crate) partition: Option<PartitionNumber>,
     /// Where to begin.
     #[arg(short = 'o', long, aliases = ["offset", "since"], value_name = "POSITION", allow_hyphen_values = true, default_value = "end", default_value_ifs = [("from_beginning", ArgPredicate::from("true"), "start"), ("until", ArgPredicate::IsPresent, "start")])]
-    pub(crate) from: Position,
+    pub(crate) from: OffsetSpec,
     /// The same as --from start.
     #[arg(long, conflicts_with = "from")]
     pub(crate) from_beginning: bool,
@@ -126,7 +126,7 @@ pub(crate) struct ConsumeArgs {
     pub(crate) to_end: bool,
     /// Stop before this position, or at the end as it is now. Without --from it begins at the start.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    pub(crate) until: Option<Position>,
+    pub(crate) until: Option<OffsetSpec>,
     /// Print the newest N records, the oldest of them first, and stop.
     #[arg(long, alias = "tail", value_name = "N", conflicts_with_all = ["from", "from_beginning", "group", "subscription", "count"])]
     pub(crate) last: Option<u64>,

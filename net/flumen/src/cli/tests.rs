@@ -1,7 +1,7 @@
 //! The command line: every verb of the plan parses to what was meant, and what is wrong is refused with words.
 
 use super::records::{Acks, Compression};
-use super::values::{Pair, Position, Time, TopicPartition};
+use super::values::{OffsetSpec, Pair, Time, TopicPartition};
 use super::*;
 use clap::CommandFactory;
 use flumen_model::{Offset, PartitionNumber, UnixMillis};
@@ -113,7 +113,7 @@ fn produce_and_consume_have_safe_defaults() {
     assert_eq!((produce.acks, produce.compression), (Acks::Quorum, Compression::None));
     assert_eq!((produce.partition, produce.file, produce.key_separator), (None, None, None));
     let Command::Consume(consume) = parsed("flumen consume orders").command else { panic!("not consume") };
-    assert_eq!((consume.from, consume.to_end, consume.count), (Position::End, false, None));
+    assert_eq!((consume.from, consume.to_end, consume.count), (OffsetSpec::End, false, None));
     assert_eq!(consume.format, crate::verbs::format::Format::Value);
 }
 
@@ -190,16 +190,16 @@ fn repair_never_works_without_naming_what_is_lost() {
 
 #[test]
 fn a_position_is_a_word_an_offset_or_a_time() {
-    let time = |millis| Position::Time(Time::At(UnixMillis(millis)));
+    let time = |millis| OffsetSpec::Time(Time::At(UnixMillis(millis)));
     for (text, position) in [
-        ("start", Position::Start),
-        ("end", Position::End),
-        ("0", Position::Offset(Offset(0))),
-        ("1500", Position::Offset(Offset(1500))),
+        ("start", OffsetSpec::Start),
+        ("end", OffsetSpec::End),
+        ("0", OffsetSpec::Offset(Offset(0))),
+        ("1500", OffsetSpec::Offset(Offset(1500))),
         ("@0", time(0)),
         ("@1772366400", time(1_772_366_400_000)),
-        ("earliest", Position::Start),
-        ("@-1h30m", Position::Time(Time::Ago(5_400_000))),
+        ("earliest", OffsetSpec::Start),
+        ("@-1h30m", OffsetSpec::Time(Time::Ago(5_400_000))),
         ("@1772366400000", time(1_772_366_400_000)),
         ("@2026-03-01T12:00:00Z", time(1_772_366_400_000)),
         ("@2026-03-01T13:00:00+01:00", time(1_772_366_400_000)),
@@ -208,10 +208,10 @@ fn a_position_is_a_word_an_offset_or_a_time() {
         ("@1500", time(1_500_000)),
         ("2026-03-01 12:00 UTC", time(1_772_366_400_000)),
         ("2026-03-01 3:00 UTC", time(1_772_334_000_000)),
-        ("@-5m", Position::Time(Time::Ago(300_000))),
-        ("@-250ms", Position::Time(Time::Ago(250))),
+        ("@-5m", OffsetSpec::Time(Time::Ago(300_000))),
+        ("@-250ms", OffsetSpec::Time(Time::Ago(250))),
     ] {
-        assert_eq!(text.parse::<Position>().as_ref(), Ok(&position), "{text}");
+        assert_eq!(text.parse::<OffsetSpec>().as_ref(), Ok(&position), "{text}");
     }
     for wrong in [
         "",
@@ -227,7 +227,7 @@ fn a_position_is_a_word_an_offset_or_a_time() {
         "@20261221",
         "@202612210300",
     ] {
-        assert!(wrong.parse::<Position>().is_err(), "{wrong}");
+        assert!(wrong.parse::<OffsetSpec>().is_err(), "{wrong}");
     }
 }
 

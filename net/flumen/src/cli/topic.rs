@@ -1,6 +1,6 @@
 //! Flags of `flumen topic` and `flumen subscription`: the operator's verbs that ask a running node.
 
-use super::values::{Pair, Position, offset, partition};
+use super::values::{OffsetSpec, Pair, offset, partition};
 use clap::{Args, Subcommand};
 use flumen_model::{Offset, PartitionNumber};
 
@@ -125,7 +125,7 @@ pub(crate) struct TrimTopic {
 
 /// `flumen subscription …`
 #[derive(Subcommand, Clone, Debug)]
-pub(crate) enum SubscriptionCommand {
+pub(crate) enum GroupCommand {
     /// List groups and subscriptions with their lag and members; into a pipe, their names alone.
     #[command(alias = "ls")]
     List {
@@ -145,7 +145,7 @@ Examples:
   flumen subscription reset billing --to @-2h --topic orders --partition 0,3 --dry-run
   flumen subscription reset billing --to @2026-03-01T12:00:00Z")]
     #[command(alias = "seek")]
-    Reset(ResetSubscription),
+    Reset(ResetOffsets),
     /// Forget a subscription's positions, for good.
     Delete {
         /// The subscription.
@@ -155,12 +155,12 @@ Examples:
 
 /// `flumen subscription reset`
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ResetSubscription {
+pub(crate) struct ResetOffsets {
     /// The subscription.
     pub(crate) name: String,
     /// Where to: start, end, an offset, or a time such as 2026-12-21, @yesterday, @-1h30m or @SECONDS.
     #[arg(long, aliases = ["to-offset", "to-datetime"], value_name = "POSITION", allow_hyphen_values = true)]
-    pub(crate) to: Position,
+    pub(crate) to: OffsetSpec,
     /// Only this topic's positions.
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,

@@ -15,7 +15,7 @@ use std::str::FromStr;
 
 /// Where to begin in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Position {
+pub(crate) enum OffsetSpec {
     /// The oldest record that is still there.
     #[default]
     Start,
@@ -46,24 +46,24 @@ impl Time {
     }
 }
 
-impl FromStr for Position {
+impl FromStr for OffsetSpec {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Position, String> {
+    fn from_str(text: &str) -> Result<OffsetSpec, String> {
         match text {
-            "start" | "earliest" | "beginning" | "oldest" => return Ok(Position::Start),
-            "end" | "latest" | "newest" => return Ok(Position::End),
+            "start" | "earliest" | "beginning" | "oldest" => return Ok(OffsetSpec::Start),
+            "end" | "latest" | "newest" => return Ok(OffsetSpec::End),
             _ => {}
         }
         if let Some(time) = text.strip_prefix('@') {
-            return time.parse().map(Position::Time);
+            return time.parse().map(OffsetSpec::Time);
         }
         if text.parse::<f64>().is_err()
             && let Ok(time) = text.parse()
         {
-            return Ok(Position::Time(time));
+            return Ok(OffsetSpec::Time(time));
         }
-        text.parse().map(|offset| Position::Offset(Offset(offset))).map_err(|_| {
+        text.parse().map(|offset| OffsetSpec::Offset(Offset(offset))).map_err(|_| {
             "must be start, end, an offset such as 1500, or a time such as @2026-03-01T12:00:00Z or @-5m; \
              the last ten are --last 10"
                 .to_owned()

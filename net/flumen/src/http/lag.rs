@@ -71,7 +71,8 @@ impl Lags {
 
 /// The next offset of each partition that a group reads. Without a commit, all of its records count.
 fn next_offsets(group: &GroupReport) -> impl Iterator<Item = (Place, Offset)> {
-    let committed = group.positions.iter().map(|(topic, number, offset)| ((*topic, *number), *offset));
+    let committed =
+        group.committed_offsets.iter().map(|(topic, number, offset)| ((*topic, *number), *offset));
     committed.chain(group.uncommitted.iter().map(|place| (*place, Offset(0))))
 }
 
@@ -147,7 +148,12 @@ mod tests {
             kafka: Default::default(),
         };
         let positions = vec![(topic, number, Offset(100))];
-        let group = GroupReport { name: "g".to_owned(), positions, uncommitted: Vec::new(), partitions: 1 };
+        let group = GroupReport {
+            name: "g".to_owned(),
+            committed_offsets: positions,
+            uncommitted: Vec::new(),
+            partitions: 1,
+        };
         CoreReport { shards: vec![shard], groups: vec![group], ..CoreReport::default() }
     }
 

@@ -1,7 +1,7 @@
 //! Asking a running node: one connection to each shard that is needed, requests routed to the owner and asked again
 //! while a node is still starting. For the verbs that ask a few questions and end; it must never carry records.
 
-use crate::cli::values::{Position, pattern};
+use crate::cli::values::{OffsetSpec, pattern};
 use flumen_client::blocking::RawConnection;
 use flumen_client::{Servers, Settings};
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result, ShardId, UnixMillis};
@@ -216,12 +216,12 @@ impl Ask {
     }
 
     /// Where a position of the command line is in a partition.
-    pub(crate) fn resolve(&mut self, partition: &PartitionMetadata, position: Position) -> Result<Offset> {
+    pub(crate) fn resolve(&mut self, partition: &PartitionMetadata, position: OffsetSpec) -> Result<Offset> {
         let wanted = match position {
-            Position::Offset(offset) => return Ok(offset),
-            Position::Start => OffsetOf::Earliest,
-            Position::End => OffsetOf::Latest,
-            Position::Time(time) => OffsetOf::Time(time.resolve(now())),
+            OffsetSpec::Offset(offset) => return Ok(offset),
+            OffsetSpec::Start => OffsetOf::Earliest,
+            OffsetSpec::End => OffsetOf::Latest,
+            OffsetSpec::Time(time) => OffsetOf::Time(time.resolve(now())),
         };
         if let Some(offset) = self.offset(partition, wanted)? {
             return Ok(offset);

@@ -5,11 +5,11 @@ mod bounds;
 mod output;
 
 use super::ask::{Ask, settings};
+use super::committer::{OffsetCommitter, Offsets, patience};
 use super::format::Format;
-use super::keeper::{Keeper, Positions, patience};
-use super::subscription;
+use super::group;
 use crate::cli::records::ConsumeArgs;
-use crate::cli::values::Position;
+use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::{self, Form};
@@ -54,11 +54,11 @@ struct Reading<'a> {
     format: &'a Format,
     newest: Newest,
     out: Output,
-    keeper: Option<Keeper>,
+    committer: Option<OffsetCommitter>,
     /// Partitions that are not at their end yet, with it; only for `--to-end`.
-    ends: Positions,
+    ends: Offsets,
     /// The next offset to print of each partition, where that is known.
-    next: Positions,
+    next: Offsets,
     printed: u64,
     /// Whether it was said that the node does not answer.
     cut_off: bool,
@@ -76,11 +76,11 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
     let mut ask = Ask::connect(servers)?;
     let (topics, mut bounds) = (ask.matching(&args.topics, args.regex)?, Bounds::default());
     let committed = match (&args.group, &args.subscription) {
-        (Some(name), _) => subscription::positions(&mut ask, name)?.unwrap_or_default(),
-        (None, Some(name)) => subscription::positions_or_new(&mut ask, name)?,
+        (Some(name), _) => group::committed_offsets(&mut ask, name)?.unwrap_or_default(),
+        (None, Some(name)) => group::committed_offsets_or_new(&mut ask, name)?,
         (None, None) => BTreeMap::new(),
     };
-    let committed: Positions = committed.into_values().map(|one| (one.group, one.offset)).collect();
+    let committed: Offsets = committed.into_values().map(|one| (one.group, one.offset)).collect();
     for topic in &topics {
         args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
         if args.to_end {
@@ -89,7 +89,8 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
     }
     let Bounds { ends, starts, damage } = bounds;
     args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, &committed, args.from))?;
-    let keeper = args.subscription.as_ref().map(|name| Keeper::new(ask, servers, name, &topics, committed));
+    let committer =
+        args.subscription.as_ref().map(|name| OffsetCommitter::new(ask, servers, name, &topics, committed));
     let mut reading = Reading {
         args,
         servers,
@@ -97,9 +98,9 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
         subscriber: subscriber(args, &topics, &starts, servers)?,
         topics,
         format: if form == Form::Json { &Format::Json } else { &args.format },
-        out: Output::new(keeper.is_none() && args.group.is_none()),
-        next: keeper.as_ref().map(|keeper| keeper.kept().clone()).unwrap_or_default(),
-        keeper,
+        out: Output::new(committer.is_none() && args.group.is_none()),
+        next: committer.as_ref().map(|committer| committer.committed().clone()).unwrap_or_default(),
+        committer,
         ends,
         newest: Newest::default(),
         printed: 0,
@@ -132,17 +133,17 @@ fn tell_joiner(
     ask: &mut Ask,
     name: &str,
     topics: &[TopicMetadata],
-    committed: &Positions,
-    from: Position,
+    committed: &Offsets,
+    from: OffsetSpec,
 ) -> Result<()> {
-    if subscription::readers(ask, name)?.readers > 0 {
+    if group::readers(ask, name)?.readers > 0 {
         print::note(&format!(
             "note: {name} is being read with --subscription: that reader ends, since only members may commit"
         ));
     }
     let is_read =
         |topic: &TopicMetadata| topic.partitions.iter().any(|one| committed.contains_key(&one.group));
-    for topic in topics.iter().filter(|topic| from == Position::End && !is_read(topic)) {
+    for topic in topics.iter().filter(|topic| from == OffsetSpec::End && !is_read(topic)) {
         print::note(&format!(
             "note: group {name} has no position in {}, and begins at the end: --from start reads what is there",
             topic.name
@@ -162,14 +163,14 @@ fn wanted<'a>(
 fn subscriber(
     args: &ConsumeArgs,
     topics: &[TopicMetadata],
-    starts: &Positions,
+    starts: &Offsets,
     servers: &Servers,
 ) -> Result<Subscriber> {
     let start = match args.from {
-        Position::Start => Start::Earliest,
-        Position::End => Start::Latest,
-        Position::Offset(offset) => Start::Offset(offset),
-        Position::Time(time) => Start::Time(time.resolve(super::ask::now())),
+        OffsetSpec::Start => Start::Earliest,
+        OffsetSpec::End => Start::Latest,
+        OffsetSpec::Offset(offset) => Start::Offset(offset),
+        OffsetSpec::Time(time) => Start::Time(time.resolve(super::ask::now())),
     };
     let client = Client::of_servers(servers.clone(), settings());
     if let Some(group) = &args.group {
@@ -298,7 +299,7 @@ impl Reading<'_> {
         }
     }
 
-    fn positions(&mut self) -> Positions {
+    fn positions(&mut self) -> Offsets {
         let positions = self.subscriber.positions().into_iter();
         positions
             .filter_map(|(topic, number, offset)| {
@@ -331,11 +332,11 @@ impl Reading<'_> {
 
     /// Refreshes a topic's metadata if a subscription has to commit an offset for a partition that was added meanwhile.
     fn look_up_added(&mut self, topic: &str, number: PartitionNumber) -> Result<()> {
-        if let Some(keeper) = self.keeper.as_mut().filter(|_| !self.args.to_end)
+        if let Some(committer) = self.committer.as_mut().filter(|_| !self.args.to_end)
             && let Ok(at) = self.topics.binary_search_by_key(&topic, |topic| &topic.name)
             && self.topics[at].partitions.len() <= number.0 as usize
         {
-            self.topics[at] = keeper.topic_with(topic, number, self.stop)?;
+            self.topics[at] = committer.topic_with(topic, number, self.stop)?;
         }
         Ok(())
     }
@@ -385,7 +386,7 @@ impl Reading<'_> {
     }
 
     fn commit_if_due(&mut self) -> Result<()> {
-        if (self.keeper.is_some() || self.args.group.is_some())
+        if (self.committer.is_some() || self.args.group.is_some())
             && self.last_commit.is_none_or(|last| last.elapsed() >= COMMIT_EVERY)
             && !self.is_stopped()
         {
@@ -415,7 +416,7 @@ impl Reading<'_> {
                 raft_group_of(&self.topics, &record.topic, record.partition).zip(Some(record.offset)),
             );
         }
-        self.keeper.iter_mut().try_for_each(|keeper| keeper.keep(&written, self.stop))?;
+        self.committer.iter_mut().try_for_each(|committer| committer.commit(&written, self.stop))?;
         // Until all have begun, it is tried again with each wait.
         if !self.next.is_empty() {
             self.last_commit = Some(Instant::now());
@@ -424,18 +425,21 @@ impl Reading<'_> {
     }
 
     fn commit_as_member(&mut self, name: &str) -> Result<bool> {
-        let kept = self.subscriber.commit_before(self.out.unwritten(), Some(COMMIT_WAIT));
+        let committed = self.subscriber.commit_before(self.out.unwritten(), Some(COMMIT_WAIT));
         self.last_commit = Some(Instant::now());
-        match kept.as_ref().map_err(|error| error.code) {
+        match committed.as_ref().map_err(|error| error.code) {
             Err(Code::Timeout) => return Ok(false),
             Err(Code::UnknownMember | Code::StaleMemberEpoch | Code::UnknownSubscription) => {
                 print::note("note: the group has gone on without this member: its last records come again")
             }
-            _ => kept?,
+            _ => committed?,
         }
         if !self.ends.is_empty() && !self.is_stopped() {
-            let kept = subscription::positions(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
-            self.ends.retain(|raft_group, end| kept.get(raft_group).is_none_or(|kept| kept.offset < *end));
+            let committed =
+                group::committed_offsets(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
+            self.ends.retain(|raft_group, end| {
+                committed.get(raft_group).is_none_or(|committed| committed.offset < *end)
+            });
         }
         Ok(true)
     }

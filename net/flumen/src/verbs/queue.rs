@@ -8,7 +8,7 @@ use super::ask::{Ask, now, settings};
 use super::consume;
 use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
-use crate::cli::values::Position;
+use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::table::{Side, Table};
@@ -137,7 +137,7 @@ fn dead(name: &str, servers: &Servers, form: Form) -> Result<Exit> {
         return ask.topic(name).map(|_| Exit::Ok);
     }
     let args =
-        ConsumeArgs { topics: vec![topic], from: Position::Start, to_end: true, ..ConsumeArgs::default() };
+        ConsumeArgs { topics: vec![topic], from: OffsetSpec::Start, to_end: true, ..ConsumeArgs::default() };
     consume::run(&args, servers, form)
 }
 

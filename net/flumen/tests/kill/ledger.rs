@@ -52,7 +52,7 @@ pub(crate) struct Part {
     /// The log start, as trims were asked for.
     pub(crate) trimmed: Rising,
     /// The named subscription's position.
-    pub(crate) position: Rising,
+    pub(crate) committed_offset: Rising,
 }
 
 impl Part {
@@ -83,7 +83,7 @@ impl Part {
 pub(crate) struct Sure {
     pub(crate) end: u64,
     pub(crate) trimmed: u64,
-    pub(crate) position: u64,
+    pub(crate) committed_offset: u64,
     acked: [u64; WRITERS],
 }
 
@@ -183,7 +183,7 @@ impl Ledger {
         let of = |part: &Part| Sure {
             end: part.end,
             trimmed: part.trimmed.acked,
-            position: part.position.acked,
+            committed_offset: part.committed_offset.acked,
             acked: part.acked,
         };
         self.parts().iter().map(of).collect()

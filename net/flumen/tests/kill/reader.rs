@@ -53,7 +53,7 @@ impl Reading {
         let part = &mut ledger.parts()[partition];
         let wanted = match self.next[partition] {
             Some(next) => next..=next,
-            None => part.position.acked..=part.position.asked,
+            None => part.committed_offset.acked..=part.committed_offset.asked,
         };
         // What was trimmed away is left out.
         let jumped = offset > *wanted.end() && offset <= part.trimmed.asked;
@@ -69,16 +69,16 @@ impl Reading {
             self.from.positions().iter().map(|(_, n, at)| (n.0 as usize, at.0)).collect();
         for &(partition, at) in &asked {
             let part = &mut ledger.parts()[partition];
-            let delivered = self.next[partition].unwrap_or(part.position.asked);
+            let delivered = self.next[partition].unwrap_or(part.committed_offset.asked);
             assert!(
                 at <= delivered.max(part.trimmed.asked),
                 "partition {partition}: {at} was never delivered"
             );
-            part.position.ask(at);
+            part.committed_offset.ask(at);
         }
         self.from.commit().unwrap();
         for (partition, at) in asked {
-            ledger.parts()[partition].position.ack(at);
+            ledger.parts()[partition].committed_offset.ack(at);
         }
         ledger.commits.fetch_add(1, Ordering::Relaxed);
     }

@@ -91,7 +91,7 @@ fn positions(admin: &mut Admin, ledger: &Ledger, sure: &[Sure]) {
     for (partition, part) in ledger.parts().iter().enumerate() {
         let position = kept.get(&partition).copied().unwrap_or_default();
         // A reader that a trim has overtaken commits the log start, also before it knows where that is.
-        let possible = sure[partition].position..=part.position.asked.max(part.trimmed.asked);
+        let possible = sure[partition].committed_offset..=part.committed_offset.asked.max(part.trimmed.asked);
         assert!(possible.contains(&position), "partition {partition}: position {position}, not {possible:?}");
     }
 }

@@ -7,7 +7,7 @@ use crate::{Coded, code_on};
 use bytes::Bytes;
 use flumen_engine::groups::FetchOffsets;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::positions::Position;
+use flumen_engine::offsets::OffsetAndMetadata;
 use flumen_io::IoBackend;
 use flumen_kafka::client::Encodable;
 use flumen_kafka::messages::offset_fetch_response::{
@@ -21,29 +21,29 @@ use flumen_model::{PartitionNumber, Result, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Topics with their partitions, as a client names them.
-type Named = Vec<(TopicName, Vec<i32>)>;
+type RequestedTopics = Vec<(TopicName, Vec<i32>)>;
 type Partition = (TopicId, PartitionNumber);
 /// A group with one of its partitions, or with `None` for all of them.
-type Described = (GroupId, Option<Partition>);
+type ResponseKey = (GroupId, Option<Partition>);
 
 /// The coordinator's response for one group.
 struct GroupOffsets {
     group: GroupId,
     /// The partitions to list, in this order.
-    named: Named,
-    committed: BTreeMap<Partition, Position>,
+    named: RequestedTopics,
+    committed: BTreeMap<Partition, OffsetAndMetadata>,
 }
 
 /// Builds a partition of the response from its number, offset, leader epoch and metadata. The two layouts have different types.
 macro_rules! partition_entry {
     ($type:ident, $code:expr) => {
-        |number, position: Option<&Position>| {
+        |number, committed: Option<&OffsetAndMetadata>| {
             $type::default()
                 .with_partition_index(number)
-                .with_committed_offset(position.map_or(-1, |position| signed(position.offset.0)))
-                .with_committed_leader_epoch(position.map_or(-1, |position| position.leader_epoch))
+                .with_committed_offset(committed.map_or(-1, |committed| signed(committed.offset.0)))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
                 .with_metadata(Some(
-                    position.map_or_else(StrBytes::new, |position| text(&*position.metadata)),
+                    committed.map_or_else(StrBytes::new, |committed| text(&*committed.metadata)),
                 ))
                 .with_error_code($code)
         }
@@ -62,18 +62,18 @@ impl<B: IoBackend> Connection<B> {
         let (view, mut repeats, mut groups) = (self.view(), Repeats::new(), EncodedList::new(header));
         for group in request.groups {
             self.server.backend().yield_now().await;
-            let (id, is_of_all) = (group.group_id, group.topics.is_none());
-            if is_of_all && !repeats.allows(&(id.clone(), None)) {
+            let (id, is_for_all) = (group.group_id, group.topics.is_none());
+            if is_for_all && !repeats.allows(&(id.clone(), None)) {
                 continue;
             }
             let named = group.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
             let mut offsets = GroupOffsets::new(id.clone(), named.collect());
             let entry = OffsetFetchResponseGroup::default().with_group_id(id.clone());
-            if let Err(code) = self.load_offsets(&view, &mut offsets, is_of_all).await {
+            if let Err(code) = self.load_offsets(&view, &mut offsets, is_for_all).await {
                 groups.push(&entry.with_error_code(code));
                 continue;
             }
-            if is_of_all && !offsets.committed.is_empty() {
+            if is_for_all && !offsets.committed.is_empty() {
                 // Its partitions count their own bytes.
                 repeats.record((id, None), 0);
             }
@@ -88,10 +88,10 @@ impl<B: IoBackend> Connection<B> {
 
     /// Before version 8 a request names one group. Before version 2 an error is repeated in each partition.
     async fn fetch_offsets_of_one(&self, request: OffsetFetchRequest, header: Header) -> Result<Vec<Bytes>> {
-        let (view, is_of_all) = (self.view(), request.topics.is_none());
+        let (view, is_for_all) = (self.view(), request.topics.is_none());
         let named = request.topics.into_iter().flatten().map(|topic| (topic.name, topic.partition_indexes));
         let mut offsets = GroupOffsets::new(request.group_id, named.collect());
-        let code = self.load_offsets(&view, &mut offsets, is_of_all).await.err().unwrap_or(codes::NONE);
+        let code = self.load_offsets(&view, &mut offsets, is_for_all).await.err().unwrap_or(codes::NONE);
         if code != codes::NONE && header.version >= 2 {
             let response = OffsetFetchResponse::default().with_error_code(code);
             return Ok(vec![flumen_kafka::encode_reply(header, &response)?]);
@@ -108,7 +108,7 @@ impl<B: IoBackend> Connection<B> {
         &self,
         view: &MetadataView,
         offsets: &mut GroupOffsets,
-        is_of_all: bool,
+        is_for_all: bool,
     ) -> Coded<()> {
         let mut wanted = BTreeSet::new();
         for (name, numbers) in &offsets.named {
@@ -123,12 +123,13 @@ impl<B: IoBackend> Connection<B> {
                 self.pace(done).await;
             }
         }
-        let of = (!is_of_all).then(|| Vec::from_iter(wanted));
+        let of = (!is_for_all).then(|| Vec::from_iter(wanted));
         let request = FetchOffsets { group: offsets.group.as_str().to_owned(), of };
         let found =
             self.router().ask_groups(request).await.map_err(|error| code_on(Api::OffsetFetch, &error))?;
-        offsets.committed = found.into_iter().map(|one| ((one.topic, one.partition), one.position)).collect();
-        if is_of_all {
+        offsets.committed =
+            found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
+        if is_for_all {
             let mut by_topic = BTreeMap::<TopicId, Vec<i32>>::new();
             for (topic, number) in offsets.committed.keys() {
                 by_topic.entry(*topic).or_default().push(number.0 as i32);
@@ -144,8 +145,8 @@ impl<B: IoBackend> Connection<B> {
         &self,
         header: Header,
         (view, offsets): (&MetadataView, GroupOffsets),
-        repeats: &mut Repeats<Described>,
-        partition_entry: impl Fn(i32, Option<&Position>) -> P,
+        repeats: &mut Repeats<ResponseKey>,
+        partition_entry: impl Fn(i32, Option<&OffsetAndMetadata>) -> P,
         topic_entry: impl Fn(TopicName, Vec<P>) -> T,
     ) -> EncodedList<T> {
         let mut topics = EncodedList::new(header);
@@ -154,12 +155,12 @@ impl<B: IoBackend> Connection<B> {
                 (view.topic(name.as_str()).map(|topic| topic.id), EncodedList::new(header));
             for (done, number) in numbers.into_iter().enumerate() {
                 let partition = id.zip(u32::try_from(number).ok().map(PartitionNumber));
-                let position = partition.and_then(|partition| offsets.committed.get(&partition));
+                let committed_offset = partition.and_then(|partition| offsets.committed.get(&partition));
                 let key = (offsets.group.clone(), partition);
-                if position.is_none() {
+                if committed_offset.is_none() {
                     partitions.push(&partition_entry(number, None));
                 } else if repeats.allows(&key) {
-                    repeats.record(key, partitions.push(&partition_entry(number, position)));
+                    repeats.record(key, partitions.push(&partition_entry(number, committed_offset)));
                 }
                 self.pace(done).await;
             }
@@ -171,7 +172,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 impl GroupOffsets {
-    fn new(group: GroupId, named: Named) -> GroupOffsets {
+    fn new(group: GroupId, named: RequestedTopics) -> GroupOffsets {
         GroupOffsets { group, named, committed: BTreeMap::new() }
     }
 }

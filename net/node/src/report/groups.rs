@@ -4,7 +4,7 @@ use super::{CoreReport, GroupReport, PartitionEnd};
 use flumen_cores::{Describe, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::MetadataView;
-use flumen_engine::positions::{Positions, Subscription};
+use flumen_engine::offsets::{Offsets, Subscription};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
 use flumen_model::node::limits::GROUPS_SHOWN_MAX;
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Partitions that are visited before the core is yielded; each group counts as sixteen.
-const POSITIONS_SLICE: usize = 2048;
+const YIELD_EVERY_PARTITIONS: usize = 2048;
 /// The time that leaders on other nodes have to respond. The core's heartbeat waits meanwhile.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -30,15 +30,15 @@ pub(super) async fn add<B: IoBackend>(
         return;
     }
     // A snapshot: commits go on meanwhile.
-    let all = control.positions.with(Positions::clone);
+    let all = control.offsets.with(Offsets::clone);
     report.groups_count = all.len();
     let (mut visited, mut topics) = (0, BTreeSet::new());
     for (name, subscription) in all.subscriptions().take(GROUPS_SHOWN_MAX) {
         let group = of_group(&view, name.as_str(), subscription);
-        topics.extend(group.positions.iter().map(|(topic, ..)| *topic));
-        visited += 16 + group.positions.len() + group.uncommitted.len();
+        topics.extend(group.committed_offsets.iter().map(|(topic, ..)| *topic));
+        visited += 16 + group.committed_offsets.len() + group.uncommitted.len();
         report.groups.push(group);
-        if visited >= POSITIONS_SLICE {
+        if visited >= YIELD_EVERY_PARTITIONS {
             visited = 0;
             backend.yield_now().await;
         }
@@ -47,10 +47,10 @@ pub(super) async fn add<B: IoBackend>(
 }
 
 fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> GroupReport {
-    let positions: Vec<_> =
-        subscription.positions().map(|(topic, number, position)| (topic, number, position.offset)).collect();
+    let offsets: Vec<_> =
+        subscription.offsets().map(|(topic, number, position)| (topic, number, position.offset)).collect();
     let mut committed: BTreeMap<TopicId, BTreeSet<PartitionNumber>> = BTreeMap::new();
-    for (topic, number, _) in &positions {
+    for (topic, number, _) in &offsets {
         committed.entry(*topic).or_default().insert(*number);
     }
     // A consumer group reads every partition of its topics. A subscription may have chosen some.
@@ -63,7 +63,7 @@ fn of_group(view: &MetadataView, name: &str, subscription: &Subscription) -> Gro
         let others = topic.partitions.iter().filter(|one| is_group && !numbers.contains(&one.number));
         uncommitted.extend(others.map(|one| (topic.id, one.number)));
     }
-    GroupReport { name: name.to_owned(), positions, uncommitted, partitions }
+    GroupReport { name: name.to_owned(), committed_offsets: offsets, uncommitted, partitions }
 }
 
 /// Asks the leaders for the ends of those partitions of some topics that have no replica on this node.

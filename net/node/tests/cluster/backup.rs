@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flumen_engine::Records;
 use flumen_engine::backup::Original;
 use flumen_engine::metadata::Metadata;
-use flumen_engine::positions::Positions;
+use flumen_engine::offsets::Offsets;
 use flumen_io::IoBackend;
 use flumen_io::mem::{Aim, Link, MemBackend};
 use flumen_log::RaftGroupState;
@@ -124,9 +124,7 @@ fn a_node_that_lags_gives_a_backup_what_was_acked_or_an_error_to_retry() {
                     raft_group,
                 )?;
                 Ok(match raft_group {
-                    RaftGroupId::POSITIONS => {
-                        Positions::restore(&state.machine)?.subscription(&name).is_some()
-                    }
+                    RaftGroupId::POSITIONS => Offsets::restore(&state.machine)?.subscription(&name).is_some(),
                     RaftGroupId::METADATA => Metadata::restore(&state.machine)?.view().topic(&name).is_some(),
                     _ => state.next_offset == Offset(1),
                 })

@@ -291,7 +291,7 @@ impl Nodes {
     pub async fn positions(&self) -> usize {
         let (_, coordinator) = self.leaders().await;
         let Some(node) = coordinator else { return 0 };
-        self.report(node).await.groups.iter().map(|group| group.positions.len()).sum()
+        self.report(node).await.groups.iter().map(|group| group.committed_offsets.len()).sum()
     }
 
     /// Waits until all three nodes have the same partitions, as far.

@@ -39,7 +39,7 @@ fn take_part(answer: &mut FetchResponse, name: &Named, seat: Seat) -> Option<Par
 impl MemberAtWork {
     /// Reads on in all partitions that it owns.
     pub(super) async fn read(&mut self) {
-        self.find_positions().await;
+        self.find_start_offsets().await;
         let wanted: Vec<(Named, (Seat, u64))> = {
             let kept = self.own.lock();
             let offsets = kept.belonging.as_ref().map(|belonging| belonging.offsets()).unwrap_or_default();
@@ -141,7 +141,7 @@ impl MemberAtWork {
     }
 
     /// Finds where the group stands in partitions that are new to it, or where these begin.
-    async fn find_positions(&mut self) {
+    async fn find_start_offsets(&mut self) {
         let of = |member: &MemberAtWork| {
             let kept = member.own.lock();
             let owned = kept.belonging.iter().flat_map(|belonging| &belonging.owned);

@@ -6,9 +6,9 @@ use super::{BLOCK_BYTES, JOURNAL_BYTES_MIN, JOURNAL_FILES};
 
 /// All subscriptions' positions and all groups' members together: twenty groups with positions in 10,000 partitions take
 /// a third of it. In memory they take about twice as much.
-pub const POSITIONS_BYTES_MAX: u64 = 32 * 1024 * 1024;
+pub const OFFSETS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// The same as a part of the journal, into which they are written whole whenever it goes round.
-pub const POSITIONS_JOURNAL_PART: u64 = 4;
+pub const OFFSETS_JOURNAL_DIVISOR: u64 = 4;
 /// What the members of one consumer group say and are assigned, in memory: a thousand members that read a hundred topics
 /// each, in two protocols, take a third of it.
 pub const GROUP_BYTES_MAX: u64 = 16 * 1024 * 1024;

@@ -1,11 +1,11 @@
 //! What the nodes of a cluster may take of each other's memory and time.
 
-use super::{BATCH_BYTES_HARD_MAX, POSITIONS_BYTES_MAX};
+use super::{BATCH_BYTES_HARD_MAX, OFFSETS_BYTES_MAX};
 
 /// The largest message between replicas: the largest batch and its heads, or a piece of a log with smaller ones.
 pub const PEER_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_HARD_MAX + 64 * 1024;
 /// The largest frame between nodes: one such message and what shares its frame, or the positions of all consumer groups.
-pub const PEER_FRAME_BYTES_MAX: usize = POSITIONS_BYTES_MAX as usize + 2 * 1024 * 1024;
+pub const PEER_FRAME_BYTES_MAX: usize = OFFSETS_BYTES_MAX as usize + 2 * 1024 * 1024;
 /// Pieces of logs gather in one frame up to this size. Heartbeats wait for one such frame at most: 20 ms at 100 Mbit/s.
 pub const PEER_FRAME_BYTES: usize = 256 * 1024;
 /// Messages without records in one frame: heartbeats of all groups of a shard go together.

@@ -11,7 +11,7 @@ use crate::groups::ask::{Heartbeat, Join, JoinGroup, Joined, SyncGroup, Synced};
 use crate::groups::coordinator::Effect;
 use crate::groups::group::{Turn, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::member::{Call, millis, owned};
-use crate::positions::Generation;
+use crate::offsets::Generation;
 use flumen_model::{Code, Error, Mono, Result};
 
 impl ConsumerGroup {

@@ -10,7 +10,7 @@ use crate::groups::ask::{
     MemberDescription,
 };
 use crate::metadata::MetadataView;
-use crate::positions::Generation;
+use crate::offsets::Generation;
 use flumen_model::{Code, Error, Result};
 
 impl ConsumerGroup {

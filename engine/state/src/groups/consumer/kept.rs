@@ -14,7 +14,7 @@ use super::wanted::Wanted;
 use crate::groups::group::Turn;
 use crate::groups::member::millis;
 use crate::metadata::MetadataView;
-use crate::positions::{Generation, Protocol};
+use crate::offsets::{Generation, Protocol};
 use bytes::Bytes;
 use flumen_model::Mono;
 use std::rc::Rc;

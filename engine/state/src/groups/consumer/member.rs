@@ -6,7 +6,7 @@ use super::embedded::Said;
 use super::share::{Place, Share};
 use super::wanted::Wanted;
 use crate::groups::member::{Call, millis};
-use crate::positions::{GroupMember, Protocol};
+use crate::offsets::{GroupMember, Protocol};
 use bytes::Bytes;
 use flumen_model::Mono;
 use std::collections::BTreeMap;

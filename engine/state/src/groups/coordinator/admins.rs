@@ -3,7 +3,7 @@
 use super::{Coordinator, Kind, unknown_group};
 use crate::groups::ask::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::groups::consumer::{describe_empty, is_of_consumers};
-use crate::positions::Generation;
+use crate::offsets::Generation;
 use flumen_model::{Code, Error, Result};
 
 impl Coordinator {

@@ -5,7 +5,7 @@ use super::{First, Group, NEW_MEMBER_MS, Phase, Turn, rebalancing, unknown_membe
 use crate::groups::ask::{Join, JoinGroup};
 use crate::groups::coordinator::{Effect, Why};
 use crate::groups::member::{Call, Member, millis};
-use crate::positions::Generation;
+use crate::offsets::Generation;
 use bytes::Bytes;
 use flumen_model::node::limits::GROUP_STORED_WHOLE_BYTES_MAX;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};

@@ -13,7 +13,7 @@ fn commit(node: &mut Node, generation: i32, member: &str, instance: Option<&str>
         is_native: false,
         offsets: Vec::new(),
     };
-    let is_known = node.positions.subscription("g").is_some();
+    let is_known = node.offsets.subscription("g").is_some();
     node.coordinator.check_commit(node.now, &ask, is_known).map_err(|error| error.code)
 }
 

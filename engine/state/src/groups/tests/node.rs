@@ -2,9 +2,7 @@
 
 use crate::groups::*;
 use crate::metadata::MetadataView;
-use crate::positions::{
-    Bounds, Command, Generation, Positions, SetGeneration, Subscription, SubscriptionName,
-};
+use crate::offsets::{Bounds, Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
 use bytes::Bytes;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Mono, Result, UnixMillis};
@@ -24,7 +22,7 @@ pub(super) struct Write {
 
 pub(super) struct Node {
     pub(super) coordinator: Coordinator,
-    pub(super) positions: Positions,
+    pub(super) offsets: Offsets,
     index: u64,
     pub(super) now: Now,
     calls: u64,
@@ -85,7 +83,7 @@ impl Node {
     pub(super) fn with(settings: Settings) -> Node {
         Node {
             coordinator: Coordinator::new(settings),
-            positions: Positions::new(),
+            offsets: Offsets::new(),
             index: 0,
             now: Now { mono: Mono(0), wall: UnixMillis(1_000_000) },
             calls: 0,
@@ -102,9 +100,9 @@ impl Node {
     pub(super) fn restart(&mut self, settings: Settings) {
         self.coordinator = Coordinator::new(settings);
         self.coordinator.know(self.topics.clone());
-        self.positions = Positions::restore(&self.positions.snapshot()).expect("its own bytes");
+        self.offsets = Offsets::restore(&self.offsets.snapshot()).expect("its own bytes");
         (self.joins, self.syncs, self.heard, self.writes) = Default::default();
-        for (name, subscription) in self.positions.subscriptions().filter(|(_, of)| of.has_members()) {
+        for (name, subscription) in self.offsets.subscriptions().filter(|(_, of)| of.has_members()) {
             self.coordinator.restore(self.now, name, subscription.generation().expect("it has members"));
         }
     }
@@ -117,7 +115,7 @@ impl Node {
     pub(super) fn join(&mut self, ask: JoinGroup) -> Call {
         let call = self.call();
         let chance = 0x1234_5678 * u128::from(call.0);
-        let stored = self.positions.subscription(&ask.group).and_then(Subscription::generation);
+        let stored = self.offsets.subscription(&ask.group).and_then(Subscription::generation);
         self.coordinator.join(self.now, call, ask, chance, stored);
         self.work();
         call
@@ -138,7 +136,7 @@ impl Node {
 
     pub(super) fn beat(&mut self, ask: ConsumerHeartbeat) -> Call {
         let call = self.call();
-        let stored = self.positions.subscription(&ask.group).and_then(Subscription::generation);
+        let stored = self.offsets.subscription(&ask.group).and_then(Subscription::generation);
         self.coordinator.consumer_heartbeat(self.now, call, ask, u128::from(call.0), stored);
         self.work();
         call
@@ -192,7 +190,7 @@ impl Node {
 
     pub(super) fn apply(&mut self, command: &Command) {
         self.index += 1;
-        self.positions.apply(self.index, &command.encode()).expect("the limits are wide");
+        self.offsets.apply(self.index, &command.encode()).expect("the limits are wide");
     }
 
     /// Time passes, with a tick at each moment that was asked for.
@@ -250,7 +248,7 @@ impl Node {
     }
 
     pub(super) fn leader(&self) -> String {
-        let group = self.positions.subscription("g").and_then(Subscription::generation);
+        let group = self.offsets.subscription("g").and_then(Subscription::generation);
         group.expect("it was stable").leader.to_string()
     }
 }

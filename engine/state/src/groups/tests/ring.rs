@@ -231,7 +231,7 @@ impl Ring {
         }
         assert_eq!(self.node.coordinator.next_wake(), None, "nobody is left to wait for");
         assert_eq!(self.node.coordinator.list().count(), 0);
-        let kept = self.node.positions.subscription("g");
+        let kept = self.node.offsets.subscription("g");
         assert!(kept.is_none_or(|group| !group.has_members()), "the log knows that all are gone");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::node::*;
 use crate::groups::*;
-use crate::positions::Subscription;
+use crate::offsets::Subscription;
 use flumen_model::Code;
 
 #[test]
@@ -93,7 +93,7 @@ fn the_last_member_leaves_an_empty_group_whose_generations_go_on() {
     let (generation, ids) = node.form(1);
     assert_eq!(node.leave(&ids[0], None), Ok(()));
     assert_eq!(node.coordinator.describe("g"), None, "what is known of it is durable");
-    let kept = node.positions.subscription("g").and_then(Subscription::generation).expect("it is kept");
+    let kept = node.offsets.subscription("g").and_then(Subscription::generation).expect("it is kept");
     assert_eq!((kept.number, kept.members.len(), kept.since), (generation + 1, 0, node.now.wall));
     assert_eq!(node.leave(&ids[0], None).expect_err("nobody is there").code, Code::UnknownMember);
     assert_eq!(node.form(1).0, generation + 2);
@@ -105,7 +105,7 @@ fn a_group_that_never_shared_anything_leaves_no_trace() {
     let call = node.join(consumer(""));
     node.pass(FIRST_MS);
     assert_eq!(node.leave(&node.joined(call).member, None), Ok(()));
-    assert!(node.positions.is_empty() && node.coordinator.describe("g").is_none());
+    assert!(node.offsets.is_empty() && node.coordinator.describe("g").is_none());
     assert_eq!(node.coordinator.next_wake(), None);
 }
 
@@ -147,7 +147,7 @@ fn that_the_last_member_is_gone_is_stored_again_until_it_is_durable() {
     node.is_slow = true;
     assert_eq!(node.leave(&ids[0], None), Ok(()));
     node.write_one(Err(failed()));
-    let has_members = |node: &Node| node.positions.subscription("g").is_some_and(Subscription::has_members);
+    let has_members = |node: &Node| node.offsets.subscription("g").is_some_and(Subscription::has_members);
     assert!(has_members(&node), "a restart would bring it back");
     node.is_slow = false;
     node.pass(2_000);

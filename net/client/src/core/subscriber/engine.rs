@@ -59,8 +59,8 @@ pub struct SubscriberEngine {
     /// Offsets that were deleted unread, until the caller takes them: from the first gap to the end of the last.
     gaps: BTreeMap<PartId, Range<Offset>>,
     /// What the node keeps under the subscription's name.
-    kept: Option<BTreeMap<RaftGroupId, Offset>>,
-    kept_call: Option<CallId>,
+    committed_offsets: Option<BTreeMap<RaftGroupId, Offset>>,
+    fetch_offsets_call: Option<CallId>,
     commits: Commits,
     /// Parts with queued batches or a gap to pass, in turn.
     ready: VecDeque<PartId>,
@@ -92,8 +92,8 @@ impl SubscriberEngine {
             offset_calls: BTreeMap::new(),
             log_start_calls: BTreeMap::new(),
             gaps: BTreeMap::new(),
-            kept: None,
-            kept_call: None,
+            committed_offsets: None,
+            fetch_offsets_call: None,
             commits: Commits::default(),
             ready: VecDeque::new(),
             records: VecDeque::new(),
@@ -493,9 +493,9 @@ impl SubscriberEngine {
     }
 
     fn answered(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
-        if self.kept_call == Some(call) {
-            self.kept_call = None;
-            return self.take_kept(result, now);
+        if self.fetch_offsets_call == Some(call) {
+            self.fetch_offsets_call = None;
+            return self.on_committed_offsets(result, now);
         }
         if let Some(id) = self.offset_calls.remove(&call) {
             return self.take_offset(id, call, result, now);

@@ -66,7 +66,7 @@ impl Part {
             number,
             home: None,
             phase: Phase::Unrouted,
-            target: Target::Kept,
+            target: Target::Committed,
             seeking: false,
             wanted: Offset(0),
             high_watermark: Offset(0),

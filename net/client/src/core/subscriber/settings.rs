@@ -69,7 +69,7 @@ impl SubscriberSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     /// Where the node's kept position is, or else at the start.
-    Kept,
+    Committed,
     /// At this offset.
     Offset(Offset),
     /// Where the node says that this is.

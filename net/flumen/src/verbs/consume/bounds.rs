@@ -2,9 +2,9 @@
 
 use super::wanted;
 use crate::cli::records::ConsumeArgs;
-use crate::cli::values::Position;
+use crate::cli::values::OffsetSpec;
 use crate::verbs::ask::Ask;
-use crate::verbs::keeper::Positions;
+use crate::verbs::committer::Offsets;
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
@@ -18,9 +18,9 @@ const HELD_BYTES_MAX: usize = 512 << 20;
 #[derive(Default)]
 pub(super) struct Bounds {
     /// Of those that have something to read.
-    pub(super) ends: Positions,
+    pub(super) ends: Offsets,
     /// Where their last records begin, if only those are wanted.
-    pub(super) starts: Positions,
+    pub(super) starts: Offsets,
     /// One of them ends in damage.
     pub(super) damage: Option<Error>,
 }
@@ -31,7 +31,7 @@ impl Bounds {
         ask: &mut Ask,
         topic: &TopicMetadata,
         args: &ConsumeArgs,
-        committed: &Positions,
+        committed: &Offsets,
     ) -> Result<()> {
         let states = ask.describe(&topic.partitions)?;
         for (number, partition) in wanted(topic, args) {
@@ -47,7 +47,7 @@ impl Bounds {
                 ));
             }
             // A node refuses an offset behind the end; a reading that ends there must not be faster than its refusal.
-            if let (Position::Offset(from), None, None) = (args.from, &args.subscription, &args.group)
+            if let (OffsetSpec::Offset(from), None, None) = (args.from, &args.subscription, &args.group)
                 && from > end
             {
                 return Err(wrong(

@@ -10,7 +10,7 @@ use flumen_engine::groups::{
     SHARE_SETTINGS, ShareChange, check_named,
 };
 use flumen_engine::metadata::Command;
-use flumen_engine::positions::SubscriptionName;
+use flumen_engine::offsets::SubscriptionName;
 use flumen_io::IoBackend;
 use flumen_model::node::topic::{Change, SettingType, Source};
 use flumen_model::{Code, Result};

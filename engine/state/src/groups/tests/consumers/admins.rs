@@ -3,7 +3,7 @@
 use super::rig::*;
 use crate::groups::tests::node::*;
 use crate::groups::*;
-use crate::positions::{Entry, Subscription};
+use crate::offsets::{Entry, Subscription};
 use flumen_model::{Code, Offset, PartitionNumber, TopicId};
 
 fn commit(node: &mut Node, epoch: i32, member: &str, topic: TopicId, numbers: &[u32]) -> Result<(), Code> {
@@ -89,7 +89,7 @@ fn a_group_is_described_in_both_protocols_words_and_not_deleted_while_it_has_mem
     assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, true]);
     assert!(node.coordinator.has_left("g", "x") && !node.coordinator.has_left("g", "mail"));
     node.step(lives("a", -1));
-    let last = node.positions.subscription("g").and_then(Subscription::generation);
+    let last = node.offsets.subscription("g").and_then(Subscription::generation);
     let empty = node.coordinator.describe_consumers("g", last).expect("it is kept");
     assert_eq!((empty.status, empty.epoch), (ConsumerStatus::Empty, 3));
     assert_eq!(node.coordinator.consumer_status("g", last), Some(ConsumerStatus::Empty));

@@ -5,7 +5,7 @@
 use super::rig::*;
 use crate::groups::tests::node::*;
 use crate::groups::*;
-use crate::positions::Entry;
+use crate::offsets::Entry;
 use flumen_model::{Code, Offset, PartitionNumber, TopicId};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

@@ -118,8 +118,8 @@ impl SubscriberEngine {
                 undone.iter().filter(|record| record.partition == part.number && record.topic == part.topic);
             *offset = own.map(|record| record.offset).fold(*offset, Offset::min);
         }
-        let is_kept = |(id, offset): &(PartId, Offset)| self.parts[*id].committed == Some(*offset);
-        if self.commits.is_idle() && missing.is_empty() && positions.iter().all(is_kept) {
+        let is_committed = |(id, offset): &(PartId, Offset)| self.parts[*id].committed == Some(*offset);
+        if self.commits.is_idle() && missing.is_empty() && positions.iter().all(is_committed) {
             return Ok(None);
         }
         let id = self.session.reserve_call();

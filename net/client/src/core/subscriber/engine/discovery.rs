@@ -68,10 +68,12 @@ impl SubscriberEngine {
         else {
             return false;
         };
-        let kept = self.kept.as_ref().filter(|kept| !kept.is_empty());
+        let committed_offsets =
+            self.committed_offsets.as_ref().filter(|committed_offsets| !committed_offsets.is_empty());
         (whole.id == topic.id && part.number.0 >= whole.initial_count)
-            || kept
-                .is_some_and(|kept| topic.partitions.iter().any(|raft_group| kept.contains_key(raft_group)))
+            || committed_offsets.is_some_and(|committed_offsets| {
+                topic.partitions.iter().any(|raft_group| committed_offsets.contains_key(raft_group))
+            })
     }
 
     /// Asks a node that sends no Skip frames for the log start, if the partition waits for records below the high watermark.

@@ -117,10 +117,10 @@ impl SubscriberEngine {
     pub(super) fn run_member(&mut self, now: Moment) {
         self.settle_member(now);
         let Some(member) = &mut self.member else { return };
-        let is_kept =
+        let is_committed =
             |part: &Part| part.home.is_none() || part.position.is_none_or(|at| part.committed == Some(at));
         let over = member.revoked.extract_if(.., |partition, until| {
-            now >= *until || is_kept(&self.parts[member.owned[partition]])
+            now >= *until || is_committed(&self.parts[member.owned[partition]])
         });
         let over: Vec<_> = over.map(|(partition, _)| partition).collect();
         let parts: Vec<_> = over.iter().filter_map(|partition| member.owned.remove(partition)).collect();
@@ -189,7 +189,7 @@ impl SubscriberEngine {
             self.agenda.schedule(id, now);
             member.owned.insert(partition, id);
             // Others have read there since the positions were asked for.
-            (self.kept, self.kept_call) = (None, None);
+            (self.committed_offsets, self.fetch_offsets_call) = (None, None);
         }
         self.member = Some(member);
     }

@@ -76,16 +76,21 @@ impl SubscriberEngine {
 
     fn find_place(&mut self, id: PartId, now: Moment) {
         let (_, raft_group) = self.parts[id].home.expect("a routed part has a home");
-        if self.parts[id].target == Target::Kept {
-            if let (Some(name), None) = (&self.settings.name, &self.kept) {
-                if self.kept_call.is_none() {
+        if self.parts[id].target == Target::Committed {
+            if let (Some(name), None) = (&self.settings.name, &self.committed_offsets) {
+                if self.fetch_offsets_call.is_none() {
                     let request = FetchPositionsRequest { subscription: name.clone() };
                     let route = Route::Shard(ShardId(0));
-                    self.kept_call = Some(self.session.call(request, route, OnLoss::Again, now));
+                    self.fetch_offsets_call = Some(self.session.call(request, route, OnLoss::Again, now));
                 }
                 return;
             }
-            self.parts[id].target = match self.kept.as_ref().and_then(|kept| kept.get(&raft_group)).copied() {
+            self.parts[id].target = match self
+                .committed_offsets
+                .as_ref()
+                .and_then(|committed_offsets| committed_offsets.get(&raft_group))
+                .copied()
+            {
                 Some(offset) => {
                     self.parts[id].committed = Some(offset);
                     Target::Offset(offset)
@@ -108,7 +113,7 @@ impl SubscriberEngine {
                 self.offset_calls.insert(call, id);
                 part.phase = Phase::Asking(call);
             }
-            Target::Kept => unreachable!("it was just looked up"),
+            Target::Committed => unreachable!("it was just looked up"),
         }
     }
 
@@ -137,14 +142,17 @@ impl SubscriberEngine {
         part.phase = Phase::Live { place, handle };
     }
 
-    pub(super) fn take_kept(&mut self, result: Result<Bytes>, now: Moment) {
+    pub(super) fn on_committed_offsets(&mut self, result: Result<Bytes>, now: Moment) {
         match result.and_then(|body| decode_reply::<FetchPositionsRequest>(&body)) {
             Ok(reply) => {
-                let kept = reply.positions.into_iter().map(|position| (position.group, position.offset));
-                self.kept = Some(kept.collect());
+                let committed_offsets =
+                    reply.positions.into_iter().map(|position| (position.group, position.offset));
+                self.committed_offsets = Some(committed_offsets.collect());
             }
             // It begins with its first commit.
-            Err(error) if error.code == Code::UnknownSubscription => self.kept = Some(BTreeMap::new()),
+            Err(error) if error.code == Code::UnknownSubscription => {
+                self.committed_offsets = Some(BTreeMap::new())
+            }
             Err(error) if is_passing(&error) => {}
             Err(error) => {
                 let waits = |id: &PartId| self.parts[*id].phase == Phase::Unplaced;

@@ -11,7 +11,7 @@ use flumen_engine::groups::{
     ClearOffsets, CommitOffsets, DeleteGroups, DeleteOffsets, ListGroups, TopicOffsets, unknown_group,
 };
 use flumen_engine::metadata::{MetadataView, Topic};
-use flumen_engine::positions::{Entry, check_metadata};
+use flumen_engine::offsets::{Entry, check_metadata};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::delete_groups_response::DeletableGroupResult;
 use flumen_kafka::messages::offset_commit_request::OffsetCommitRequestPartition;

@@ -31,7 +31,7 @@ struct Member {
 }
 
 /// Commits and asks until the load is over.
-pub(super) async fn keep(scene: Arc<Scene>, mut chance: Chance) {
+pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
     let mut member = Member { links: Links::new(&scene.nodes), scene: scene.clone(), coordinator: None };
     for partition in (0..scene.places.len()).cycle() {
         let position = scene.ledger().position(Reader::Tail, partition);
@@ -44,8 +44,8 @@ pub(super) async fn keep(scene: Arc<Scene>, mut chance: Chance) {
             sleep(AGAIN).await;
         }
         scene.take(Event::Committed { partition, position });
-        if let Some(told) = member.position(partition, &mut chance).await {
-            scene.take(Event::Position { partition, told });
+        if let Some(told) = member.fetch_committed(partition, &mut chance).await {
+            scene.take(Event::OffsetFetched { partition, told });
         }
         let known = scene.ledger().end(partition);
         if let Some(told) = member.end(partition).await {
@@ -74,7 +74,7 @@ impl Member {
         self.expect(told == Some(0))
     }
 
-    async fn position(&mut self, partition: usize, chance: &mut Chance) -> Option<u64> {
+    async fn fetch_committed(&mut self, partition: usize, chance: &mut Chance) -> Option<u64> {
         let node = self.find(chance).await?;
         let place = self.scene.places[partition];
         let topic = OffsetFetchRequestTopic::default()

@@ -3,7 +3,7 @@
 
 use super::generation::Generation;
 use super::settings::{UpdateSettings, put_updates, read_updates};
-use super::subscription::{Key, POSITION_BYTES, Position, SubscriptionName};
+use super::subscription::{Key, OFFSET_BYTES, OffsetAndMetadata, SubscriptionName};
 use crate::metadata::flat::{Reader, Reading, put_count, put_fixed, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, Result, TopicId, UnixMillis};
@@ -13,7 +13,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// The longest metadata of one position, Kafka's `offset.metadata.max.bytes`. A format limit: commands with more
 /// are never applied.
-pub const POSITION_METADATA_BYTES_MAX: usize = 4096;
+pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 
 const READING: Reading = Reading { what: "positions command", malformed: Code::InvalidRequest };
 
@@ -115,13 +115,13 @@ struct EntryRow {
 impl Entry {
     /// What the position takes in a snapshot.
     pub(super) fn bytes(&self) -> u64 {
-        POSITION_BYTES + self.metadata.len() as u64
+        OFFSET_BYTES + self.metadata.len() as u64
     }
 
     /// The position that it becomes.
-    pub(super) fn at(self, time: UnixMillis) -> (Key, Position) {
+    pub(super) fn at(self, time: UnixMillis) -> (Key, OffsetAndMetadata) {
         let Entry { topic, partition, offset, leader_epoch, metadata } = self;
-        ((topic, partition), Position { offset, leader_epoch, metadata, time })
+        ((topic, partition), OffsetAndMetadata { offset, leader_epoch, metadata, time })
     }
 }
 
@@ -131,11 +131,11 @@ impl Entry {
 /// [`Code::MetadataTooLarge`] with the length and the limit.
 pub fn check_metadata(metadata: &str) -> Result<()> {
     let len = metadata.len();
-    if len <= POSITION_METADATA_BYTES_MAX {
+    if len <= OFFSET_METADATA_BYTES_MAX {
         return Ok(());
     }
     let message =
-        format!("a position's metadata have {len} bytes, at most {POSITION_METADATA_BYTES_MAX} are kept");
+        format!("a position's metadata have {len} bytes, at most {OFFSET_METADATA_BYTES_MAX} are kept");
     Err(Error::new(Code::MetadataTooLarge, message))
 }
 

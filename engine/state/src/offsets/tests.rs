@@ -60,7 +60,7 @@ fn set_generation(group: &str, number: i32, members: Vec<GroupMember>) -> Comman
 /// A machine and the index of its next command.
 #[derive(Default)]
 struct Group {
-    machine: Positions,
+    machine: Offsets,
     index: u64,
 }
 
@@ -77,21 +77,23 @@ impl Group {
     }
 
     fn refused(&mut self, command: Command) -> Error {
-        let before = Positions { applied: self.index + 1, ..self.machine.clone() };
+        let before = Offsets { applied: self.index + 1, ..self.machine.clone() };
         let error = self.apply(command).expect_err("must be refused");
         assert_eq!(self.machine.snapshot(), before.snapshot(), "a refused command changes nothing");
         error
     }
 
     fn offset(&self, subscription: &str, of: u128, partition: u32) -> Option<u64> {
-        let position =
-            self.machine.subscription(subscription)?.position(topic(of), PartitionNumber(partition))?;
-        Some(position.offset.0)
+        let committed = self
+            .machine
+            .subscription(subscription)?
+            .committed_offset(topic(of), PartitionNumber(partition))?;
+        Some(committed.offset.0)
     }
 }
 
 /// What the snapshot must take: with groups it has one more list.
-fn counted(machine: &Positions) -> u64 {
+fn counted(machine: &Offsets) -> u64 {
     let list = if machine.snapshot()[0] == 2 { 4 } else { 0 };
     2 + 8 + 4 + list + machine.state_bytes()
 }
@@ -102,12 +104,12 @@ fn a_commit_makes_the_subscription_and_the_last_one_holds() {
     assert_eq!(group.run(commit("s", 10, vec![entry(1, 0, 5, "x"), entry(1, 1, 6, "")])), Outcome::Committed);
     group.run(commit("s", 12, vec![entry(1, 0, 3, "back"), entry(1, 1, 7, "a"), entry(1, 1, 8, "bc")]));
     let subscription = group.machine.subscription("s").expect("it was made");
-    let positions: Vec<_> =
-        subscription.positions().map(|(_, number, p)| (number.0, p.offset.0, &*p.metadata)).collect();
-    assert_eq!(positions, [(0, 3, "back"), (1, 8, "bc")], "backwards is allowed, and the later of two holds");
-    let position = subscription.position(topic(1), PartitionNumber(0)).expect("committed");
+    let offsets: Vec<_> =
+        subscription.offsets().map(|(_, number, p)| (number.0, p.offset.0, &*p.metadata)).collect();
+    assert_eq!(offsets, [(0, 3, "back"), (1, 8, "bc")], "backwards is allowed, and the later of two holds");
+    let committed = subscription.committed_offset(topic(1), PartitionNumber(0)).expect("committed");
     assert_eq!(
-        (position.leader_epoch, position.time, subscription.used()),
+        (committed.leader_epoch, committed.time, subscription.used()),
         (2, UnixMillis(12), UnixMillis(12))
     );
     assert_eq!(group.machine.subscriptions().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["s"]);
@@ -146,7 +148,7 @@ fn a_state_at_its_limit_takes_commits_that_do_not_grow_it() {
 
 #[test]
 fn metadata_beyond_the_limit_are_refused() {
-    assert_eq!(POSITION_METADATA_BYTES_MAX, 4096, "Kafka's offset.metadata.max.bytes");
+    assert_eq!(OFFSET_METADATA_BYTES_MAX, 4096, "Kafka's offset.metadata.max.bytes");
     assert!(check_metadata(&"m".repeat(4096)).is_ok());
     let mut group = Group::default();
     let entries = vec![entry(1, 0, 1, &"m".repeat(4097))];
@@ -276,7 +278,7 @@ fn a_cut_or_longer_command_is_refused() {
     }
 }
 
-fn state() -> Positions {
+fn state() -> Offsets {
     let mut group = Group::default();
     group.run(commit("ab", 7, vec![entry(0xa1, 3, 0x0102, "m"), entry(0xa1, 1, 4, "")]));
     group.run(commit("b", 8, vec![]));
@@ -291,11 +293,11 @@ fn a_snapshot_of_version_1_has_these_bytes_and_comes_back() {
         000000000000000000000000000000a1 0201000000000000 0700000000000000 03000000 02000000 01000000 6d \
         01000000 62 0800000000000000 00000000";
     assert_eq!(hex(&state().snapshot()), golden.replace(' ', ""));
-    let restored = Positions::restore(&state().snapshot()).expect("its own bytes");
+    let restored = Offsets::restore(&state().snapshot()).expect("its own bytes");
     assert_eq!((restored.snapshot(), restored.state_bytes()), (state().snapshot(), state().state_bytes()));
 }
 
-fn state_with_groups() -> Positions {
+fn state_with_groups() -> Offsets {
     let mut group = Group { machine: state(), index: 2 };
     group.run(set_generation("a b", 4, vec![]));
     group.run(set_generation("b", 5, vec![member("m", "x"), member("mm", "")]));
@@ -318,7 +320,7 @@ fn a_snapshot_with_groups_is_of_version_2_has_these_bytes_and_comes_back() {
         02000000 6d6d 00 01000000 63 01000000 68 05000000 06000000 00000000 01000000 05000000 72616e6765 01000000 74";
     let state = state_with_groups();
     assert_eq!(hex(&state.snapshot()), golden.replace(' ', ""));
-    let restored = Positions::restore(&state.snapshot()).expect("its own bytes");
+    let restored = Offsets::restore(&state.snapshot()).expect("its own bytes");
     assert_eq!((restored.snapshot(), restored.state_bytes()), (state.snapshot(), state.state_bytes()));
 }
 
@@ -326,12 +328,12 @@ fn a_snapshot_with_groups_is_of_version_2_has_these_bytes_and_comes_back() {
 fn a_damaged_snapshot_is_corrupt_and_another_version_unsupported() {
     for bytes in [state().snapshot(), state_with_groups().snapshot()] {
         for end in 0..bytes.len() {
-            assert_eq!(Positions::restore(&bytes[..end]).expect_err("cut").code, Code::Corrupt);
+            assert_eq!(Offsets::restore(&bytes[..end]).expect_err("cut").code, Code::Corrupt);
         }
         let longer = [&bytes[..], &[0]].concat();
-        assert_eq!(Positions::restore(&longer).expect_err("longer").code, Code::Corrupt);
+        assert_eq!(Offsets::restore(&longer).expect_err("longer").code, Code::Corrupt);
         let version = [&[4], &bytes[1..]].concat();
-        assert_eq!(Positions::restore(&version).expect_err("version 4").code, Code::Unsupported);
+        assert_eq!(Offsets::restore(&version).expect_err("version 4").code, Code::Unsupported);
     }
 }
 
@@ -402,7 +404,7 @@ fn step() -> impl Strategy<Value = Option<Command>> {
 /// Name, topic and partition to offset and metadata: what a refused command leaves and an accepted one changes.
 type Model = BTreeMap<(String, TopicId, PartitionNumber), (u64, String)>;
 
-fn play(model: &mut Model, command: &Command, still: &Positions) {
+fn play(model: &mut Model, command: &Command, still: &Offsets) {
     match command {
         Command::Commit(commit) => {
             for Entry { topic, partition, offset, metadata, .. } in &commit.entries {
@@ -426,10 +428,10 @@ fn play(model: &mut Model, command: &Command, still: &Positions) {
 proptest! {
     #[test]
     fn replicas_stay_alike_through_any_history_and_any_restart(steps in prop::collection::vec(step(), 1..100)) {
-        let (mut replica, mut restarted, mut model) = (Positions::new(), Positions::new(), Model::new());
+        let (mut replica, mut restarted, mut model) = (Offsets::new(), Offsets::new(), Model::new());
         for (index, step) in (1..).zip(steps) {
             let Some(command) = step else {
-                restarted = Positions::restore(&restarted.snapshot()).expect("its own bytes");
+                restarted = Offsets::restore(&restarted.snapshot()).expect("its own bytes");
                 continue;
             };
             let outcome = replica.apply(index, &command.encode());
@@ -441,8 +443,8 @@ proptest! {
                 play(&mut model, &command, &replica);
             }
             let found: Model = replica.subscriptions().flat_map(|(name, subscription)| {
-                subscription.positions().map(|(topic, number, position)| {
-                    ((name.to_string(), topic, number), (position.offset.0, position.metadata.to_string()))
+                subscription.offsets().map(|(topic, number, committed)| {
+                    ((name.to_string(), topic, number), (committed.offset.0, committed.metadata.to_string()))
                 })
             }).collect();
             prop_assert_eq!(&found, &model);
@@ -451,13 +453,13 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..300), kind in prop::sample::select(vec![0, 1, 2, 3, 4, 5, 32_u8])) {
-        let _ = Positions::restore(&bytes);
-        let _ = Positions::new().apply(1, &bytes);
+        let _ = Offsets::restore(&bytes);
+        let _ = Offsets::new().apply(1, &bytes);
         if bytes.len() >= 4 {
             bytes[..4].copy_from_slice(&[kind, 0, 1, 0]);
-            let _ = Positions::new().apply(1, &bytes);
+            let _ = Offsets::new().apply(1, &bytes);
             bytes[..2].copy_from_slice(&[1 + kind % 2, 0]);
-            let _ = Positions::restore(&bytes);
+            let _ = Offsets::restore(&bytes);
         }
     }
 
@@ -466,7 +468,7 @@ proptest! {
         let mut bytes = state_with_groups().snapshot().to_vec();
         let place = place % bytes.len();
         bytes[place] ^= flip;
-        if let Ok(state) = Positions::restore(&bytes) {
+        if let Ok(state) = Offsets::restore(&bytes) {
             prop_assert_eq!(state.snapshot(), bytes);
         }
     }

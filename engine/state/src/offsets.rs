@@ -15,12 +15,10 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use command::{
-    Bounds, Command, Commit, Entry, POSITION_METADATA_BYTES_MAX, SetGeneration, check_metadata,
-};
+pub use command::{Bounds, Command, Commit, Entry, OFFSET_METADATA_BYTES_MAX, SetGeneration, check_metadata};
 pub use generation::{Generation, GroupMember, Protocol};
 pub use settings::{AllSettings, UpdateSettings};
-pub use subscription::{Position, Subscription, SubscriptionName};
+pub use subscription::{OffsetAndMetadata, Subscription, SubscriptionName};
 
 use flumen_model::{Code, Error, PartitionNumber, Result, TopicId, UnixMillis};
 use shared::SharedMap;
@@ -41,7 +39,7 @@ pub enum Outcome {
 
 /// The state machine of the positions group. A clone is cheap, and stays as it is.
 #[derive(Clone, Debug, Default)]
-pub struct Positions {
+pub struct Offsets {
     /// The index of the last command that was applied.
     applied: u64,
     subscriptions: SharedMap<SubscriptionName, Subscription>,
@@ -50,10 +48,10 @@ pub struct Positions {
     bytes: u64,
 }
 
-impl Positions {
+impl Offsets {
     /// No subscriptions.
-    pub fn new() -> Positions {
-        Positions::default()
+    pub fn new() -> Offsets {
+        Offsets::default()
     }
 
     /// Applies a committed command. A refused command changes nothing but the applied index.
@@ -119,9 +117,9 @@ impl Positions {
         let subscription = self.room_for(name, growth, bounds)?;
         let (mut new, mut old) = (0, 0);
         for entry in entries {
-            let (key, position) = entry.at(time);
-            new += position.bytes();
-            old += subscription.set(key, position).map_or(0, |old| old.bytes());
+            let (key, committed) = entry.at(time);
+            new += committed.bytes();
+            old += subscription.set(key, committed).map_or(0, |old| old.bytes());
         }
         subscription.touch(time);
         self.bytes = self.bytes + new - old;
@@ -169,8 +167,8 @@ impl Positions {
         let reading: Vec<SubscriptionName> = reading.map(|(name, _)| name.clone()).collect();
         for subscription in reading {
             let subscription = self.subscriptions.get_mut(&subscription).expect("it was just seen");
-            for position in subscription.take_topic(topic) {
-                (count, bytes) = (count + 1, bytes + position.bytes());
+            for committed in subscription.take_topic(topic) {
+                (count, bytes) = (count + 1, bytes + committed.bytes());
             }
         }
         self.bytes -= bytes;
@@ -188,7 +186,7 @@ impl Positions {
             [] => subscription.take_topic(topic),
             _ => partitions.iter().filter_map(|&number| subscription.take(topic, number)).collect(),
         };
-        self.bytes -= forgotten.iter().map(Position::bytes).sum::<u64>();
+        self.bytes -= forgotten.iter().map(OffsetAndMetadata::bytes).sum::<u64>();
         Ok(Outcome::Forgotten(forgotten.len() as u64))
     }
 
@@ -206,8 +204,9 @@ impl Positions {
 
 /// What an entry adds to the state; 0 when it takes the place of one that is as large.
 fn growth_by(subscription: Option<&Subscription>, entry: &Entry) -> u64 {
-    let old = subscription.and_then(|subscription| subscription.position(entry.topic, entry.partition));
-    entry.bytes().saturating_sub(old.map_or(0, Position::bytes))
+    let old =
+        subscription.and_then(|subscription| subscription.committed_offset(entry.topic, entry.partition));
+    entry.bytes().saturating_sub(old.map_or(0, OffsetAndMetadata::bytes))
 }
 
 fn unknown(name: &SubscriptionName) -> Error {

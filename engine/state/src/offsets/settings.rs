@@ -1,7 +1,7 @@
 //! The stored settings of consumer groups. As in Kafka they are independent of the groups: they may be set before a group exists,
 //! and remain when it expires or is deleted. Layout: `FORMAT.md` beside the crate.
 
-use super::{Bounds, Outcome, Positions, SubscriptionName, too_large};
+use super::{Bounds, Offsets, Outcome, SubscriptionName, too_large};
 use crate::groups::ConsumerSettings;
 use crate::metadata::flat::{Reader, put_count, put_string};
 use bytes::{BufMut, BytesMut};
@@ -28,7 +28,7 @@ pub struct UpdateSettings {
     pub updates: Vec<(String, Option<i32>)>,
 }
 
-impl Positions {
+impl Offsets {
     /// The settings of all consumer groups.
     pub fn group_settings(&self) -> &AllSettings {
         &self.settings
@@ -119,10 +119,10 @@ pub(super) fn read_all(reader: &mut Reader<'_>) -> Result<AllSettings> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::positions::Command;
+    use crate::offsets::Command;
     use flumen_model::UnixMillis;
 
-    fn update(state: &mut Positions, group: &str, value: Option<i32>) -> Result<Outcome> {
+    fn update(state: &mut Offsets, group: &str, value: Option<i32>) -> Result<Outcome> {
         let update = UpdateSettings {
             group: SubscriptionName::of_group(group)?,
             bounds: Bounds { subscriptions_max: 1, state_bytes_max: 100 },
@@ -133,15 +133,15 @@ mod tests {
 
     #[test]
     fn settings_are_bounded_and_need_version_3_only_while_there_are_some() {
-        let mut state = Positions::new();
+        let mut state = Offsets::new();
         update(&mut state, "g", Some(7)).unwrap();
         let bytes = state.snapshot();
         let settings = b"\x01\0\0\0\x01\0\0\0g\x01\0\0\0\x01\0\0\0k\x07\0\0\0";
         assert_eq!(bytes, [&[3, 0, 1, 0, 0, 0, 0, 0, 0, 0][..], &[0; 8], settings].concat());
-        for copy in [Positions::restore(&bytes).unwrap(), state.alone(UnixMillis(0), &BTreeMap::new())] {
+        for copy in [Offsets::restore(&bytes).unwrap(), state.alone(UnixMillis(0), &BTreeMap::new())] {
             assert_eq!((copy.snapshot(), copy.state_bytes()), (bytes.clone(), state.state_bytes()));
         }
-        (0..bytes.len()).for_each(|cut| assert!(Positions::restore(&bytes[..cut]).is_err()));
+        (0..bytes.len()).for_each(|cut| assert!(Offsets::restore(&bytes[..cut]).is_err()));
 
         assert_eq!(update(&mut state, "h", Some(7)).unwrap_err().code, Code::LimitReached);
         update(&mut state, "g", None).unwrap();

@@ -17,28 +17,28 @@ pub(crate) fn patience(stop: &AtomicBool) -> Duration {
 }
 
 /// How far a reader is, by partition: the next offset to read.
-pub(crate) type Positions = BTreeMap<RaftGroupId, Offset>;
+pub(crate) type Offsets = BTreeMap<RaftGroupId, Offset>;
 
 /// The positions of one subscription.
-pub(crate) struct Keeper {
+pub(crate) struct OffsetCommitter {
     servers: Servers,
     name: String,
     epochs: BTreeMap<RaftGroupId, u32>,
     ask: Option<Ask>,
-    kept: Positions,
+    committed: Offsets,
 }
 
-impl Keeper {
+impl OffsetCommitter {
     /// A keeper for a subscription with these committed offsets.
     pub(crate) fn new(
         ask: Ask,
         servers: &Servers,
         name: &str,
         topics: &[TopicMetadata],
-        kept: Positions,
-    ) -> Keeper {
+        committed: Offsets,
+    ) -> OffsetCommitter {
         let epochs = topics.iter().flat_map(leader_epochs).collect();
-        Keeper { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), kept }
+        OffsetCommitter { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), committed }
     }
 
     /// A topic's metadata, once it includes an added partition. Offsets can be committed for all of its partitions afterwards.
@@ -59,15 +59,15 @@ impl Keeper {
     }
 
     /// What the node keeps.
-    pub(crate) fn kept(&self) -> &Positions {
-        &self.kept
+    pub(crate) fn committed(&self) -> &Offsets {
+        &self.committed
     }
 
     /// Makes the node keep these.
-    pub(crate) fn keep(&mut self, positions: &Positions, stop: &AtomicBool) -> Result<()> {
-        let mut moved = positions.clone();
-        moved.retain(|raft_group, offset| self.kept.get(raft_group) != Some(offset));
-        if moved.is_empty() {
+    pub(crate) fn commit(&mut self, positions: &Offsets, stop: &AtomicBool) -> Result<()> {
+        let mut changed = positions.clone();
+        changed.retain(|raft_group, offset| self.committed.get(raft_group) != Some(offset));
+        if changed.is_empty() {
             return Ok(());
         }
         let position = |(&raft_group, &offset)| Position {
@@ -76,11 +76,11 @@ impl Keeper {
             leader_epoch: self.epochs[&raft_group],
             metadata: String::new(),
         };
-        let positions = moved.iter().map(position).collect();
+        let positions = changed.iter().map(position).collect();
         let request = CommitPositionsRequest { subscription: self.name.clone(), positions };
         // Committing twice changes nothing.
         self.with_retries(stop, |ask| ask.node(&request))?;
-        self.kept.extend(moved);
+        self.committed.extend(changed);
         Ok(())
     }
 

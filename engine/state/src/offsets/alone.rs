@@ -1,22 +1,25 @@
 //! The positions of a backup: the same groups without their members, and none beyond the records that were copied.
 
-use super::{Generation, Position, Positions};
+use super::{Generation, OffsetAndMetadata, Offsets};
 use flumen_model::{Offset, PartitionNumber, TopicId, UnixMillis};
 use std::collections::BTreeMap;
 
-impl Positions {
+impl Offsets {
     /// These positions for a directory of its own. `ends` has the partitions that were not copied in full.
-    pub fn alone(&self, now: UnixMillis, ends: &BTreeMap<(TopicId, PartitionNumber), Offset>) -> Positions {
-        let mut alone = Positions { applied: self.applied, ..Positions::default() };
+    pub fn alone(&self, now: UnixMillis, ends: &BTreeMap<(TopicId, PartitionNumber), Offset>) -> Offsets {
+        let mut alone = Offsets { applied: self.applied, ..Offsets::default() };
         alone.set_all_settings(self.settings.clone());
         for (name, original) in self.subscriptions() {
             let mut copy = original.clone();
             if let Some(generation) = original.generation().filter(|_| original.has_members()) {
                 copy.set_generation(emptied(generation, now));
             }
-            for (topic, number, position) in original.positions() {
-                if let Some(&offset) = ends.get(&(topic, number)).filter(|end| **end < position.offset) {
-                    copy.set((topic, number), Position { offset, leader_epoch: -1, ..position.clone() });
+            for (topic, number, committed) in original.offsets() {
+                if let Some(&offset) = ends.get(&(topic, number)).filter(|end| **end < committed.offset) {
+                    copy.set(
+                        (topic, number),
+                        OffsetAndMetadata { offset, leader_epoch: -1, ..committed.clone() },
+                    );
                 }
             }
             alone.bytes += copy.bytes(name);

@@ -20,9 +20,9 @@ struct Kept {
 
 /// All subscriptions.
 #[derive(Debug, Default)]
-pub struct Positions(BTreeMap<String, BTreeMap<PartKey, Kept>>);
+pub struct SubscriptionOffsets(BTreeMap<String, BTreeMap<PartKey, Kept>>);
 
-impl Positions {
+impl SubscriptionOffsets {
     fn kept(&mut self, subscription: &str, key: PartKey) -> &mut Kept {
         self.0.entry(subscription.to_string()).or_default().entry(key).or_default()
     }

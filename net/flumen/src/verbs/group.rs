@@ -2,7 +2,7 @@
 
 use super::ask::{Ask, now};
 use super::queue::is_queue;
-use crate::cli::topic::{ResetSubscription, SubscriptionCommand};
+use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Side, Table};
 use crate::print::{self, Form, escape, units};
 use flumen_client::Servers;
@@ -90,16 +90,16 @@ struct Named {
 }
 
 /// `flumen subscription …`
-pub(crate) fn run(command: &SubscriptionCommand, servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(command: &GroupCommand, servers: &Servers, form: Form) -> Result<()> {
     let mut ask = Ask::connect(servers)?;
     match command {
-        SubscriptionCommand::List { long } => {
+        GroupCommand::List { long } => {
             list(&mut ask, *long || form == Form::Json || std::io::stdout().is_terminal(), form)
         }
-        SubscriptionCommand::Describe { name } => describe(&mut ask, name, form),
-        SubscriptionCommand::Reset(args) => reset(&mut ask, args, form),
-        SubscriptionCommand::Delete { name } => {
-            check_unread(&mut ask, name)?;
+        GroupCommand::Describe { name } => describe(&mut ask, name, form),
+        GroupCommand::Reset(args) => reset(&mut ask, args, form),
+        GroupCommand::Delete { name } => {
+            check_no_readers(&mut ask, name)?;
             ask.node(&DeleteSubscriptionRequest { subscription: name.clone() })?;
             form.answer(&Named { name: name.clone() }, |it| {
                 format!("deleted subscription {}\n", escape::line(&it.name))
@@ -116,7 +116,7 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         return Ok(());
     }
     let topics = ask.topics()?;
-    let states = ask.describe(places(&topics).map(|(_, _, partition)| partition))?;
+    let states = ask.describe(partitions_of(&topics).map(|(_, _, partition)| partition))?;
     let lag = |raft_group: RaftGroupId, at: Option<&CommittedPosition>| {
         let offset = at.map(|at| at.offset).unwrap_or_default();
         states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
@@ -129,11 +129,12 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
         ("TOPICS", Side::Left),
     ]);
     for name in &list.subscriptions {
-        let (positions, ReadersReply { members, readers, is_group }) =
-            (positions(ask, name)?.unwrap_or_default(), readers(ask, name)?);
-        let read = read_places(&topics, &positions, is_group);
+        let (committed_offsets, ReadersReply { members, readers, is_group }) =
+            (committed_offsets(ask, name)?.unwrap_or_default(), readers(ask, name)?);
+        let read = consumed_partitions(&topics, &committed_offsets, is_group);
         let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
-        let lag_records = read.iter().map(|(_, _, one)| lag(one.group, positions.get(&one.group))).sum();
+        let lag_records =
+            read.iter().map(|(_, _, one)| lag(one.group, committed_offsets.get(&one.group))).sum();
         let is_available = |raft_group| states.get(raft_group).is_some_and(|state| state.error.is_none());
         let partitions_unavailable = read.iter().filter(|(_, _, one)| !is_available(&one.group)).count();
         table.row([
@@ -163,7 +164,7 @@ pub(crate) fn readers(ask: &mut Ask, name: &str) -> Result<ReadersReply> {
 }
 
 /// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
-fn check_unread(ask: &mut Ask, name: &str) -> Result<()> {
+fn check_no_readers(ask: &mut Ask, name: &str) -> Result<()> {
     const MOMENT: Duration = Duration::from_secs(1);
     let began = Instant::now();
     loop {
@@ -183,7 +184,7 @@ fn check_unread(ask: &mut Ask, name: &str) -> Result<()> {
 }
 
 /// A subscription's positions by group; none when there is no such subscription.
-pub(crate) fn positions(
+pub(crate) fn committed_offsets(
     ask: &mut Ask,
     name: &str,
 ) -> Result<Option<BTreeMap<RaftGroupId, CommittedPosition>>> {
@@ -198,33 +199,40 @@ pub(crate) fn positions(
 
 /// The same for a reader, who begins a subscription that is not there. Only then must its name follow the rule: a group of
 /// Kafka's clients may have any.
-pub(crate) fn positions_or_new(
+pub(crate) fn committed_offsets_or_new(
     ask: &mut Ask,
     name: &str,
 ) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
-    match positions(ask, name)? {
-        Some(positions) => Ok(positions),
+    match committed_offsets(ask, name)? {
+        Some(committed_offsets) => Ok(committed_offsets),
         None => check_name("subscription", name).map(|()| BTreeMap::new()),
     }
 }
 
 fn known(ask: &mut Ask, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
-    positions(ask, name)?.ok_or_else(|| {
+    committed_offsets(ask, name)?.ok_or_else(|| {
         let message = format!("there is no subscription {name}; `flumen subscription list` shows all");
         Error::new(Code::UnknownSubscription, message)
     })
 }
 
 fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
-    let positions = known(ask, name)?;
+    let committed_offsets = known(ask, name)?;
     let topics = ask.topics()?;
     let ReadersReply { members, readers, is_group } = readers(ask, name)?;
-    let read = read_places(&topics, &positions, is_group);
+    let read = consumed_partitions(&topics, &committed_offsets, is_group);
     let states = ask.describe(read.iter().map(|(_, _, partition)| *partition))?;
     let mut lags = Vec::with_capacity(read.len());
     for (topic, number, partition) in read {
         let Some(state) = states.get(&partition.group) else { continue };
-        lags.push(lag(ask, &topic.name, number as u32, partition, state, positions.get(&partition.group))?);
+        lags.push(lag(
+            ask,
+            &topic.name,
+            number as u32,
+            partition,
+            state,
+            committed_offsets.get(&partition.group),
+        )?);
     }
     let described = Described {
         name: name.to_owned(),
@@ -239,28 +247,33 @@ fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn places(topics: &[TopicMetadata]) -> impl Iterator<Item = (&TopicMetadata, usize, &PartitionMetadata)> {
+fn partitions_of(
+    topics: &[TopicMetadata],
+) -> impl Iterator<Item = (&TopicMetadata, usize, &PartitionMetadata)> {
     topics.iter().flat_map(|topic| {
         topic.partitions.iter().enumerate().map(move |(number, partition)| (topic, number, partition))
     })
 }
 
 /// Whether there is a position in any partition of a topic.
-pub(crate) fn reads(positions: &BTreeMap<RaftGroupId, CommittedPosition>, topic: &TopicMetadata) -> bool {
-    topic.partitions.iter().any(|partition| positions.contains_key(&partition.group))
+pub(crate) fn reads(
+    committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
+    topic: &TopicMetadata,
+) -> bool {
+    topic.partitions.iter().any(|partition| committed_offsets.contains_key(&partition.group))
 }
 
 /// A group reads all partitions of its topics, those too that are newer than its positions. A subscription may have chosen some.
-fn read_places<'a>(
+fn consumed_partitions<'a>(
     topics: &'a [TopicMetadata],
-    positions: &BTreeMap<RaftGroupId, CommittedPosition>,
+    committed_offsets: &BTreeMap<RaftGroupId, CommittedPosition>,
     is_group: bool,
 ) -> Vec<(&'a TopicMetadata, usize, &'a PartitionMetadata)> {
     let all = topics
         .iter()
-        .filter(|topic| reads(positions, topic))
-        .flat_map(|topic| places(std::slice::from_ref(topic)));
-    all.filter(|(_, _, partition)| is_group || positions.contains_key(&partition.group)).collect()
+        .filter(|topic| reads(committed_offsets, topic))
+        .flat_map(|topic| partitions_of(std::slice::from_ref(topic)));
+    all.filter(|(_, _, partition)| is_group || committed_offsets.contains_key(&partition.group)).collect()
 }
 
 fn lag(
@@ -343,10 +356,10 @@ fn behind(records: u64, seconds: f64) -> String {
     if records == 0 { "0 s".to_owned() } else { units::span(Duration::from_secs_f64(seconds)) }
 }
 
-fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
+fn reset(ask: &mut Ask, args: &ResetOffsets, form: Form) -> Result<()> {
     let topics = match &args.topic {
         Some(topic) => {
-            positions_or_new(ask, &args.name)?;
+            committed_offsets_or_new(ask, &args.name)?;
             vec![ask.topic(topic)?]
         }
         None => {
@@ -357,16 +370,16 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
         }
     };
     let mut moved = Moved { name: args.name.clone(), positions: Vec::new() };
-    let known = positions(ask, &args.name)?.unwrap_or_default();
-    let mut positions = Vec::new();
+    let known = committed_offsets(ask, &args.name)?.unwrap_or_default();
+    let mut committed_offsets = Vec::new();
     for topic in &topics {
         args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
     }
     let is_meant = |number: usize| {
         args.partition.is_empty() || args.partition.iter().any(|meant| meant.0 as usize == number)
     };
-    for (topic, number, partition) in places(&topics).filter(|(_, number, _)| is_meant(*number)) {
-        let offset = within(ask, topic, number, partition, args)?;
+    for (topic, number, partition) in partitions_of(&topics).filter(|(_, number, _)| is_meant(*number)) {
+        let offset = checked_offset(ask, topic, number, partition, args)?;
         let before = known.get(&partition.group).map_or(Offset(0), |known| known.offset);
         if topic.name == args.name && is_queue(topic) && offset > before {
             let message = format!(
@@ -375,7 +388,7 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
             );
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        positions.push(Position {
+        committed_offsets.push(Position {
             group: partition.group,
             offset,
             leader_epoch: partition.leader_epoch,
@@ -390,8 +403,8 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
     if args.dry_run {
         print::note("note: a dry run: nothing is moved");
     } else {
-        check_unread(ask, &args.name)?;
-        ask.node(&CommitPositionsRequest { subscription: args.name.clone(), positions })?;
+        check_no_readers(ask, &args.name)?;
+        ask.node(&CommitPositionsRequest { subscription: args.name.clone(), positions: committed_offsets })?;
     }
     form.answer(&moved, |moved| {
         let mut table =
@@ -405,12 +418,12 @@ fn reset(ask: &mut Ask, args: &ResetSubscription, form: Form) -> Result<()> {
 }
 
 /// The offset that a reset asks for; one that the partition does not have is refused before anything moves.
-fn within(
+fn checked_offset(
     ask: &mut Ask,
     topic: &TopicMetadata,
     number: usize,
     partition: &PartitionMetadata,
-    args: &ResetSubscription,
+    args: &ResetOffsets,
 ) -> Result<Offset> {
     let offset = ask.resolve(partition, args.to)?;
     let states = ask.describe([partition])?;

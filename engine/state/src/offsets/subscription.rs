@@ -11,7 +11,7 @@ use std::fmt;
 use std::rc::Rc;
 
 /// What a position takes in a snapshot beside its metadata: the row and the length of the metadata.
-pub(super) const POSITION_BYTES: u64 = 44;
+pub(super) const OFFSET_BYTES: u64 = 44;
 /// What a subscription takes in a snapshot beside its name: two lengths and a time.
 pub(super) const SUBSCRIPTION_BYTES: u64 = 16;
 
@@ -64,7 +64,7 @@ impl Borrow<str> for SubscriptionName {
 
 /// How far a subscription has come in one partition.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct OffsetAndMetadata {
     /// The offset of the next record to read.
     pub offset: Offset,
     /// The leader epoch of the record before it, −1 when unknown (KIP-320).
@@ -75,10 +75,10 @@ pub struct Position {
     pub time: UnixMillis,
 }
 
-impl Position {
+impl OffsetAndMetadata {
     /// What it takes in a snapshot.
     pub(super) fn bytes(&self) -> u64 {
-        POSITION_BYTES + self.metadata.len() as u64
+        OFFSET_BYTES + self.metadata.len() as u64
     }
 }
 
@@ -90,12 +90,12 @@ pub(super) type Key = (TopicId, PartitionNumber);
 pub struct Subscription {
     used: UnixMillis,
     generation: Option<Rc<Generation>>,
-    positions: SharedMap<Key, Position>,
+    offsets: SharedMap<Key, OffsetAndMetadata>,
 }
 
 impl Default for Subscription {
     fn default() -> Subscription {
-        Subscription { used: UnixMillis(i64::MIN), generation: None, positions: SharedMap::default() }
+        Subscription { used: UnixMillis(i64::MIN), generation: None, offsets: SharedMap::default() }
     }
 }
 
@@ -125,49 +125,49 @@ impl Subscription {
         }
         let emptied = self.generation().map_or(self.used, |generation| generation.since);
         let is_old = self.used.max(emptied).0 < now.0.saturating_sub_unsigned(unused_ms);
-        is_old || self.positions.is_empty()
+        is_old || self.offsets.is_empty()
     }
 
     /// The position in one partition.
-    pub fn position(&self, topic: TopicId, partition: PartitionNumber) -> Option<&Position> {
-        self.positions.get(&(topic, partition))
+    pub fn committed_offset(&self, topic: TopicId, partition: PartitionNumber) -> Option<&OffsetAndMetadata> {
+        self.offsets.get(&(topic, partition))
     }
 
     /// All positions in the order of topic ids and partition numbers.
-    pub fn positions(&self) -> impl Iterator<Item = (TopicId, PartitionNumber, &Position)> {
-        self.positions.iter().map(|(&(topic, partition), position)| (topic, partition, position))
+    pub fn offsets(&self) -> impl Iterator<Item = (TopicId, PartitionNumber, &OffsetAndMetadata)> {
+        self.offsets.iter().map(|(&(topic, partition), committed)| (topic, partition, committed))
     }
 
     /// How many positions there are.
     pub fn count(&self) -> usize {
-        self.positions.len()
+        self.offsets.len()
     }
 
     /// The partitions, by topic, in which nothing was committed for so long.
     pub fn older(&self, now: UnixMillis, unused_ms: u64) -> BTreeMap<TopicId, Vec<PartitionNumber>> {
         let since = now.0.saturating_sub_unsigned(unused_ms);
         let mut older: BTreeMap<TopicId, Vec<PartitionNumber>> = BTreeMap::new();
-        for (topic, number, _) in self.positions().filter(|(_, _, position)| position.time.0 < since) {
+        for (topic, number, _) in self.offsets().filter(|(_, _, committed)| committed.time.0 < since) {
             older.entry(topic).or_default().push(number);
         }
         older
     }
 
     /// The same as they are kept: shared with whoever changes them meanwhile.
-    pub(super) fn shared(&self) -> &SharedMap<Key, Position> {
-        &self.positions
+    pub(super) fn shared(&self) -> &SharedMap<Key, OffsetAndMetadata> {
+        &self.offsets
     }
 
     /// Whether there is a position in any partition of the topic.
     pub(super) fn knows(&self, topic: TopicId) -> bool {
-        self.positions.first_from(&(topic, PartitionNumber(0))).is_some_and(|(of, _)| *of == topic)
+        self.offsets.first_from(&(topic, PartitionNumber(0))).is_some_and(|(of, _)| *of == topic)
     }
 
     /// What it takes in a snapshot, with its name.
     pub(super) fn bytes(&self, name: &SubscriptionName) -> u64 {
         let generation = self.generation().map_or(0, |generation| bytes_of_generation(name, generation));
-        let positions = self.positions.iter().map(|(_, position)| position.bytes()).sum::<u64>();
-        Subscription::bytes_of_name(name) + generation + positions
+        let offsets = self.offsets.iter().map(|(_, committed)| committed.bytes()).sum::<u64>();
+        Subscription::bytes_of_name(name) + generation + offsets
     }
 
     /// What an empty subscription of this name takes in a snapshot.
@@ -191,25 +191,25 @@ impl Subscription {
     }
 
     /// Sets a position and returns the one before it.
-    pub(super) fn set(&mut self, key: Key, position: Position) -> Option<Position> {
-        self.positions.insert(key, position)
+    pub(super) fn set(&mut self, key: Key, committed: OffsetAndMetadata) -> Option<OffsetAndMetadata> {
+        self.offsets.insert(key, committed)
     }
 
     /// Whether all keys lie before this one: snapshots come in order.
     pub(super) fn ends_before(&self, key: &Key) -> bool {
-        self.positions.last().is_none_or(|(last, _)| last < key)
+        self.offsets.last().is_none_or(|(last, _)| last < key)
     }
 
     /// Takes one position out.
-    pub(super) fn take(&mut self, topic: TopicId, partition: PartitionNumber) -> Option<Position> {
-        self.positions.remove(&(topic, partition))
+    pub(super) fn take(&mut self, topic: TopicId, partition: PartitionNumber) -> Option<OffsetAndMetadata> {
+        self.offsets.remove(&(topic, partition))
     }
 
     /// Takes all positions of a topic out.
-    pub(super) fn take_topic(&mut self, topic: TopicId) -> Vec<Position> {
+    pub(super) fn take_topic(&mut self, topic: TopicId) -> Vec<OffsetAndMetadata> {
         let (first, mut taken) = ((topic, PartitionNumber(0)), Vec::new());
-        while let Some(key) = self.positions.first_from(&first).copied().filter(|(of, _)| *of == topic) {
-            taken.extend(self.positions.remove(&key));
+        while let Some(key) = self.offsets.first_from(&first).copied().filter(|(of, _)| *of == topic) {
+            taken.extend(self.offsets.remove(&key));
         }
         taken
     }

@@ -1,13 +1,14 @@
 //! All positions as bytes. Layout: `FORMAT.md` beside the crate. Restoring trusts no length, and refuses what no
 //! history of commands leads to.
 
-use super::Positions;
-use super::command::POSITION_METADATA_BYTES_MAX;
+use super::Offsets;
+use super::command::OFFSET_METADATA_BYTES_MAX;
 use super::generation::Generation;
 use super::settings;
 use super::shared::SharedMap;
 use super::subscription::{
-    Key, POSITION_BYTES, Position, SUBSCRIPTION_BYTES, Subscription, SubscriptionName, bytes_of_generation,
+    Key, OFFSET_BYTES, OffsetAndMetadata, SUBSCRIPTION_BYTES, Subscription, SubscriptionName,
+    bytes_of_generation,
 };
 use crate::metadata::flat::{Reader, Reading, put_count, put_fixed, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -34,7 +35,7 @@ const READING: Reading = Reading { what: "positions snapshot", malformed: Code::
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
-struct PositionRow {
+struct OffsetRow {
     topic: [u8; 16],
     offset: U64,
     time: I64,
@@ -43,9 +44,9 @@ struct PositionRow {
 }
 
 const _: () =
-    assert!(size_of::<PositionRow>() + 4 == POSITION_BYTES as usize, "the bound counts what is written");
+    assert!(size_of::<OffsetRow>() + 4 == OFFSET_BYTES as usize, "the bound counts what is written");
 
-impl Positions {
+impl Offsets {
     /// The whole state. The same commands give the same bytes on every replica.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.snapshot_bytes());
@@ -85,7 +86,7 @@ impl Positions {
     ///
     /// # Errors
     /// [`Code::Unsupported`] for a version of another release, [`Code::Corrupt`] for bytes that no state wrote.
-    pub fn restore(bytes: &[u8]) -> Result<Positions> {
+    pub fn restore(bytes: &[u8]) -> Result<Offsets> {
         let mut reader = Reader::new(bytes, READING);
         let version = reader.u16()?;
         if !(PLAIN..=WITH_SETTINGS).contains(&version) {
@@ -94,7 +95,7 @@ impl Positions {
             );
             return Err(Error::new(Code::Unsupported, message));
         }
-        let mut state = Positions { applied: reader.u64()?, ..Positions::default() };
+        let mut state = Offsets { applied: reader.u64()?, ..Offsets::default() };
         for _ in 0..reader.count(SUBSCRIPTION_BYTES as usize)? {
             let (name, subscription) = read_subscription(&mut reader, version)?;
             if state.subscriptions.last().is_some_and(|(last, _)| *last >= name) {
@@ -157,16 +158,16 @@ fn each<K: Clone, V: Clone>(map: SharedMap<K, V>) -> impl Iterator<Item = (K, V)
 fn pieces_of_subscription(
     (name, subscription): (SubscriptionName, Subscription),
 ) -> impl Iterator<Item = Bytes> {
-    let positions = subscription.shared().clone();
+    let offsets = subscription.shared().clone();
     let head = piece(|out| {
         put_string(out, name.as_str());
         out.put_i64_le(subscription.used().0);
-        put_count(out, positions.len());
+        put_count(out, offsets.len());
     });
-    let positions = positions.into_blocks().map(|block| {
-        piece(|out| block.iter().for_each(|((topic, number), at)| put_position(out, (*topic, *number, at))))
+    let offsets = offsets.into_blocks().map(|block| {
+        piece(|out| block.iter().for_each(|((topic, number), at)| put_offset(out, (*topic, *number, at))))
     });
-    std::iter::once(head).chain(positions)
+    std::iter::once(head).chain(offsets)
 }
 
 /// The list of generations: a piece for each member.
@@ -194,40 +195,43 @@ fn read_subscription(reader: &mut Reader<'_>, version: u16) -> Result<(Subscript
     let name = read_name(reader, version)?;
     let mut subscription = Subscription::default();
     subscription.touch(UnixMillis(reader.i64()?));
-    for _ in 0..reader.count(POSITION_BYTES as usize)? {
-        let (key, position) = read_position(reader)?;
+    for _ in 0..reader.count(OFFSET_BYTES as usize)? {
+        let (key, committed) = read_offset(reader)?;
         if !subscription.ends_before(&key) {
             return Err(reader.malformed("a subscription's positions are not in order"));
         }
-        subscription.set(key, position);
+        subscription.set(key, committed);
     }
     Ok((name, subscription))
 }
 
-fn put_position(out: &mut BytesMut, (topic, partition, position): (TopicId, PartitionNumber, &Position)) {
-    let row = PositionRow {
+fn put_offset(
+    out: &mut BytesMut,
+    (topic, partition, committed): (TopicId, PartitionNumber, &OffsetAndMetadata),
+) {
+    let row = OffsetRow {
         topic: topic.0.into_bytes(),
-        offset: position.offset.0.into(),
-        time: position.time.0.into(),
+        offset: committed.offset.0.into(),
+        time: committed.time.0.into(),
         partition: partition.0.into(),
-        leader_epoch: position.leader_epoch.into(),
+        leader_epoch: committed.leader_epoch.into(),
     };
     put_fixed(out, &row);
-    put_string(out, &position.metadata);
+    put_string(out, &committed.metadata);
 }
 
-fn read_position(reader: &mut Reader<'_>) -> Result<(Key, Position)> {
-    let row: &PositionRow = reader.fixed()?;
+fn read_offset(reader: &mut Reader<'_>) -> Result<(Key, OffsetAndMetadata)> {
+    let row: &OffsetRow = reader.fixed()?;
     let metadata = reader.string()?;
-    if metadata.len() > POSITION_METADATA_BYTES_MAX {
+    if metadata.len() > OFFSET_METADATA_BYTES_MAX {
         return Err(reader.malformed("a position's metadata are too long"));
     }
     let key = (TopicId(Uuid::from_bytes(row.topic)), PartitionNumber(row.partition.get()));
-    let position = Position {
+    let committed = OffsetAndMetadata {
         offset: Offset(row.offset.get()),
         leader_epoch: row.leader_epoch.get(),
         metadata: metadata.into(),
         time: UnixMillis(row.time.get()),
     };
-    Ok((key, position))
+    Ok((key, committed))
 }
