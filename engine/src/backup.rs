@@ -252,7 +252,7 @@ fn check_history(own: &RaftGroupState, image: &RaftGroupState) -> Result<()> {
     // Offsets jump ahead after a loss, so only the term shows it.
     let has_had_loss = own.next_offset > own.log_start
         && image.start.term.0.saturating_sub(own.start.term.0) >= Term::LOSS_STEP;
-    let why = match own.damaged {
+    let why = match own.corrupt_range {
         Some(_) => "its copy is damaged",
         None if is_rewritten || has_had_loss || image.next_offset < own.next_offset => {
             "it has lost records that the backup has"

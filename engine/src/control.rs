@@ -322,16 +322,16 @@ impl<B: IoBackend> Shard<B> {
     pub async fn start_control(self: &Rc<Self>, node: Uuid, directory: Uuid, shards: u16) -> Result<()> {
         let now = UnixMillis(self.backend.wall_ms());
         let control = self.control_or_refuse()?;
-        if control.offsets.is_damaged() {
+        if control.offsets.is_corrupt() {
             tracing::error!("the positions of subscriptions are damaged and refused: see `flumen check`");
         }
-        if control.metadata.is_damaged() {
+        if control.metadata.is_corrupt() {
             let message = "the node's own metadata are damaged: see `flumen check`, then restore the directory from a copy (docs/operate.md)";
             return Err(Error::new(Code::Corrupt, message));
         }
         let is_ready = || {
             let positions = &control.offsets;
-            control.metadata.is_serving() && (positions.is_serving() || positions.is_damaged())
+            control.metadata.is_serving() && (positions.is_serving() || positions.is_corrupt())
         };
         while !is_ready() {
             if self.closing.get() {
@@ -351,7 +351,7 @@ impl<B: IoBackend> Shard<B> {
     /// Its metadata are damaged, or the node ends meanwhile.
     pub async fn follow_control(self: &Rc<Self>) -> Result<()> {
         let control = self.control_or_refuse()?;
-        if control.metadata.is_damaged() {
+        if control.metadata.is_corrupt() {
             let message = "this node's copy of the metadata is damaged: see `flumen check`, move the directory away and start the \
                            node again with an empty one; it gets everything from the others but what had one replica alone";
             return Err(Error::new(Code::Corrupt, message));
@@ -434,7 +434,7 @@ impl<B: IoBackend> Shard<B> {
                 drop(self.backend.spawn(async move { this.clean_up().await }));
                 let say = report.clone();
                 let wish = move |command| say(Report::Wishes(Box::new(command)));
-                drop(self.backend.spawn(self.clone().renew_damaged(wish)));
+                drop(self.backend.spawn(self.clone().replace_corrupt_replicas(wish)));
                 let (this, report) = (self.clone(), report.clone());
                 let tell = move || report(Report::Refilled { shard });
                 drop(self.backend.spawn(async move { this.tell_when_refilled(tell).await }));

@@ -19,7 +19,7 @@ use crate::raft_replica::{Role, is_alone};
 use crate::recent::Recent;
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::IoBackend;
-use flumen_log::{Damaged, RaftGroupLog};
+use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::batch::{self, BatchView};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::{Durability, Timestamps, TopicSettings};
@@ -167,20 +167,20 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// The damage that keeps it read-only.
-    pub fn damaged(&self) -> Option<Damaged> {
-        self.log.damaged()
+    pub fn corruption(&self) -> Option<CorruptRange> {
+        self.log.corrupt_range()
     }
 
     /// Readers see records below this offset: what is committed and not damaged. Never below the log start.
     pub fn high_watermark(&self) -> Offset {
         let committed = self.log.high_watermark();
-        self.damaged().map_or(committed, |damaged| committed.min(damaged.from).max(self.log_start()))
+        self.corruption().map_or(committed, |corruption| committed.min(corruption.from).max(self.log_start()))
     }
 
     /// Notes that stored records from an offset on cannot be served: from now on it is read-only up to there. What
     /// is in flight is still acked when it is durable. True when that is news; durable with the next checkpoint.
-    pub(crate) fn note_rot(&self, from: Offset) -> bool {
-        let is_news = self.log.note_rot(from);
+    pub(crate) fn mark_corrupt(&self, from: Offset) -> bool {
+        let is_news = self.log.note_corruption(from);
         if is_news {
             self.wake_watchers();
         }
@@ -250,12 +250,12 @@ impl<B: IoBackend> Partition<B> {
     /// The term in which a batch can be appended now; else why not.
     fn check_writable(&self, full: bool) -> Result<Term> {
         self.check_open()?;
-        if let Some(damaged) = self.damaged() {
+        if let Some(corruption) = self.corruption() {
             return Err(Error::new(
                 Code::Corrupt,
                 format!(
                     "acked records from offset {} on are damaged: the partition is read-only; see `flumen check`, then `flumen repair`",
-                    damaged.from
+                    corruption.from
                 ),
             ));
         }
@@ -284,7 +284,7 @@ impl<B: IoBackend> Partition<B> {
             Role::Leads(_) => !self.stuck.get(),
             Role::Serves(_) => false,
         };
-        if begins && self.damaged().is_none() && !self.closed.get() {
+        if begins && self.corruption().is_none() && !self.closed.get() {
             return false;
         }
         let in_flight = self.in_flight_bytes.get();
@@ -385,7 +385,7 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn propose_command(&self, command: Bytes) -> Result<(Index, Term)> {
         self.check_open()?;
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().filter(|_| self.damaged().is_none()).ok_or_else(|| {
+        let driver = driver.as_mut().filter(|_| self.corruption().is_none()).ok_or_else(|| {
             Error::new(
                 Code::Corrupt,
                 "acked records are damaged: the partition is read-only; see `flumen check`",

@@ -17,7 +17,7 @@ mod min_insync;
 mod packed;
 mod prefer;
 mod read;
-mod renew;
+mod replace;
 mod replicate;
 mod retention;
 mod retire;
@@ -54,7 +54,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_log::journal::frame_bytes;
 use flumen_log::recovery::Traces;
-use flumen_log::segment::SegmentDamage;
+use flumen_log::segment::SegmentCorruption;
 use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
 use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::TopicSettings;
@@ -86,7 +86,7 @@ pub struct Shard<B: IoBackend> {
     /// What recovery saw of groups that it could not put back.
     traces: Traces,
     /// Batches that its journal refers to and that were not there, until a view says whose topics still live.
-    unread: RefCell<BTreeMap<RaftGroupId, SegmentDamage>>,
+    unread: RefCell<BTreeMap<RaftGroupId, SegmentCorruption>>,
     /// The groups of a first view are made: whatever comes now is new.
     has_view: Cell<bool>,
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.

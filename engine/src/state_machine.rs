@@ -38,7 +38,7 @@ pub trait StateMachine {
     }
 }
 
-fn damaged() -> Error {
+fn corrupt_error() -> Error {
     Error::new(
         Code::Corrupt,
         "what the node keeps of its own here is damaged: see `flumen check`; restore it from a copy (docs/operate.md)",
@@ -96,7 +96,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     }
 
     /// Whether its log is damaged: then its state ends at the damage, and nothing more is committed to it.
-    pub fn is_damaged(&self) -> bool {
+    pub fn is_corrupt(&self) -> bool {
         self.driver.borrow().is_none()
     }
 
@@ -129,7 +129,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     /// The term in which this node serves the group, or why it does not. Without a lease its state may be stale.
     pub(crate) fn check_serving(&self) -> Result<Term> {
         let driver = self.driver.borrow();
-        let driver = driver.as_ref().ok_or_else(damaged)?;
+        let driver = driver.as_ref().ok_or_else(corrupt_error)?;
         self.serving_term().filter(|_| driver.has_lease()).ok_or_else(|| not_serving(driver))
     }
 
@@ -162,7 +162,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     /// Proposes an entry that changes nothing.
     pub(crate) fn propose_nothing(&self) -> Result<()> {
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().ok_or_else(damaged)?;
+        let driver = driver.as_mut().ok_or_else(corrupt_error)?;
         let proposed = driver.propose_nothing().map(|_| ());
         proposed.map_err(|_| not_serving(driver))
     }
@@ -188,7 +188,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
             return Err(Error::new(Code::LimitReached, message));
         }
         let mut driver = self.driver.borrow_mut();
-        let driver = driver.as_mut().ok_or_else(damaged)?;
+        let driver = driver.as_mut().ok_or_else(corrupt_error)?;
         let index = driver.propose(EntryKind::Command, command).map_err(|_| not_serving(driver))?;
         let (term, (giver, taker)) = (driver.term(), oneshot());
         self.waiters.borrow_mut().push_back(Waiter { index, term, giver });

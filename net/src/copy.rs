@@ -106,7 +106,7 @@ impl<B: IoBackend> Connection<B> {
             let records = self.router.ask_at(node, shard, MissingRecords(raft_group, (from, to))).await?;
             return Ok((records.runs.concat().into(), records.end));
         }
-        if let Some(offset) = described.damaged_from {
+        if let Some(offset) = described.corrupt_from {
             return Err(Error::new(
                 Code::Corrupt,
                 format!("it is damaged from offset {offset} on: see `flumen check`"),

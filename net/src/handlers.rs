@@ -469,12 +469,12 @@ fn description(raft_group: RaftGroupId, found: &Described) -> GroupDescription {
         log_end: found.log_end,
         bytes: found.bytes,
         leader_epoch: found.leader_epoch,
-        state: match (found.damaged_from, found.is_full) {
+        state: match (found.corrupt_from, found.is_full) {
             (Some(_), _) => GroupState::Damaged,
             (None, true) => GroupState::Full,
             (None, false) => GroupState::Healthy,
         },
-        damaged_from: found.damaged_from,
+        damaged_from: found.corrupt_from,
     }
 }
 

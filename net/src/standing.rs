@@ -16,7 +16,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
     let view = shard.view();
     status["node_id"] = shard.node().0.into();
     status["partitions_damaged"] =
-        shard.partitions().iter().filter(|one| one.damaged().is_some()).count().into();
+        shard.partitions().iter().filter(|one| one.corruption().is_some()).count().into();
     let retention = shard.retention_status();
     status["retention_held_bytes"] =
         Value::from_iter(retention.held_bytes.iter().map(|(reason, bytes)| (reason.name(), *bytes)));

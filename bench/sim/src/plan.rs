@@ -144,23 +144,23 @@ impl Plan {
 
     /// Whether the node may fail and end by itself: its disk does not do what it must.
     pub fn may_fail(&self) -> bool {
-        self.has(Fault::DiskErrors) || self.has(Fault::FullDisk) || self.has_damage()
+        self.has(Fault::DiskErrors) || self.has(Fault::FullDisk) || self.has_corruption()
     }
 
     /// Whether what was acked may be damaged on the disk.
-    pub fn has_damage(&self) -> bool {
-        self.has(Fault::Rot) || self.has(Fault::Lies)
+    pub fn has_corruption(&self) -> bool {
+        self.has(Fault::BitRot) || self.has(Fault::LyingDisk)
     }
 
     /// Whether nothing makes disk, clock or cores slow, or refuses what they are asked for.
     pub fn is_unhindered(&self) -> bool {
-        let hinder = [Fault::SlowDisk, Fault::Clock, Fault::DiskErrors, Fault::FullDisk, Fault::Lies];
+        let hinder = [Fault::SlowDisk, Fault::Clock, Fault::DiskErrors, Fault::FullDisk, Fault::LyingDisk];
         !hinder.iter().any(|fault| self.has(*fault))
     }
 
     /// Whether what happened follows from the seed's faults alone when they are off: they leave nothing behind.
     pub fn can_heal(&self) -> bool {
-        !self.faults.is_empty() && !self.has_damage() && !self.has(Fault::DiskErrors)
+        !self.faults.is_empty() && !self.has_corruption() && !self.has(Fault::DiskErrors)
     }
 }
 

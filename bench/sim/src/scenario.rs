@@ -25,10 +25,10 @@ pub enum Fault {
     /// Wall clocks jump, timers fire late, cores stall, messages between cores are late.
     Clock,
     /// Bytes rot at rest, between two lives.
-    Rot,
+    BitRot,
     /// Writes that are acknowledged are lost or land elsewhere, sectors cannot be read, durable names vanish, bytes
     /// rot under a running node.
-    Lies,
+    LyingDisk,
 }
 
 /// All faults, by name.
@@ -41,8 +41,8 @@ pub const FAULTS: [(Fault, &str); 10] = [
     (Fault::FullDisk, "full-disk"),
     (Fault::Network, "network"),
     (Fault::Clock, "clock"),
-    (Fault::Rot, "rot"),
-    (Fault::Lies, "lies"),
+    (Fault::BitRot, "rot"),
+    (Fault::LyingDisk, "lies"),
 ];
 
 impl fmt::Display for Fault {
@@ -109,12 +109,12 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "rot",
         about: "Single bytes rot between two lives, in journal and segments, never in the same life as a crash.",
-        faults: &[Fault::Rot],
+        faults: &[Fault::BitRot],
     },
     Scenario {
         name: "lies",
         about: "The disk says that it has written and has not, writes elsewhere, forgets names, goes bad; a few times a seed.",
-        faults: &[Fault::Lies, Fault::Kill, Fault::PowerLoss],
+        faults: &[Fault::LyingDisk, Fault::Kill, Fault::PowerLoss],
     },
     Scenario {
         name: "everything",

@@ -35,7 +35,7 @@ pub struct Shared(Arc<Mutex<Sim>>);
 impl Shared {
     /// A seed that has not begun.
     pub fn new(plan: Plan, story: Story) -> Shared {
-        let oracle = if plan.has(Fault::Lies) { Oracle::over_lies() } else { Oracle::default() };
+        let oracle = if plan.has(Fault::LyingDisk) { Oracle::over_lies() } else { Oracle::default() };
         let stats = Stats::default();
         Shared(Arc::new(Mutex::new(Sim {
             plan,

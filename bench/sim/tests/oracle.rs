@@ -376,7 +376,7 @@ fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
 fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
-    history.verify_with(0, &ids[..1], Health::Damaged("from 1 on".to_string()));
+    history.verify_with(0, &ids[..1], Health::Corrupt("from 1 on".to_string()));
     assert_eq!(history.found(), None, "it was said");
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
@@ -392,7 +392,7 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
     assert_eq!(history.found(), Some(Promise::DamageReported));
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
-    whole.health = Health::Damaged("everything".to_string());
+    whole.health = Health::Corrupt("everything".to_string());
     whole.reading = reading(1, &ids[1..]);
     whole.read_to = 2;
     history.oracle.verified(history.key, &whole);

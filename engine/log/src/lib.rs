@@ -18,6 +18,6 @@ pub mod superblock;
 pub mod ways;
 
 pub use raft_group_log::RaftGroupLog;
-pub use raft_group_state::{Damaged, RaftGroupState};
+pub use raft_group_state::{CorruptRange, RaftGroupState};
 pub use recovery::{Recovered, RecoveredRaftGroup};
 pub use shard_log::{Filling, Image, LogEvents, LogStats, Pieces, RollLimits, ShardLog, ShardLogSpec};

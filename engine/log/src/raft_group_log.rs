@@ -1,7 +1,7 @@
 //! One group on its shard: its live state, its segments and which journal files still hold what only the journal
 //! has. Lives on one core; a borrow never crosses a wait. It writes nothing by itself.
 
-use crate::raft_group_state::{Damaged, RaftGroupState};
+use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -86,26 +86,26 @@ impl<B: IoBackend> RaftGroupLog<B> {
     }
 
     /// The damage that keeps this group read-only.
-    pub fn damaged(&self) -> Option<Damaged> {
-        self.state.borrow().damaged
+    pub fn corrupt_range(&self) -> Option<CorruptRange> {
+        self.state.borrow().corrupt_range
     }
 
     /// Notes damage, or that its loss was accepted. Durable with the next checkpoint.
-    pub fn set_damaged(&self, damaged: Option<Damaged>) {
-        self.state.borrow_mut().damaged = damaged;
+    pub fn set_corrupt_range(&self, corrupt: Option<CorruptRange>) {
+        self.state.borrow_mut().corrupt_range = corrupt;
     }
 
     /// Notes that stored records from an offset on cannot be served; true when that is news. Durable with the next
     /// checkpoint.
-    pub fn note_rot(&self, from: Offset) -> bool {
+    pub fn note_corruption(&self, from: Offset) -> bool {
         let mut state = self.state.borrow_mut();
-        let damaged = match state.damaged {
+        let corrupt = match state.corrupt_range {
             Some(known) if known.from <= from => return false,
             // Where nothing is known behind the damage, that stays so.
-            Some(known) if known.to > known.from => Damaged { from, to: known.to },
-            _ => Damaged { from, to: from },
+            Some(known) if known.to > known.from => CorruptRange { from, to: known.to },
+            _ => CorruptRange { from, to: from },
         };
-        state.damaged = Some(damaged);
+        state.corrupt_range = Some(corrupt);
         true
     }
 
@@ -119,8 +119,8 @@ impl<B: IoBackend> RaftGroupLog<B> {
     /// Accepts that damaged records are lost: the log goes on behind them. Durable with the next checkpoint.
     pub fn accept_loss(&self) {
         let mut state = self.state.borrow_mut();
-        if let Some(damaged) = state.damaged.take() {
-            state.next_offset = state.next_offset.max(damaged.to);
+        if let Some(corrupt) = state.corrupt_range.take() {
+            state.next_offset = state.next_offset.max(corrupt.to);
             state.hard_state.commit = state.start.index;
             state.hard_state.term = state.hard_state.term.max(state.start.term);
         }
@@ -143,7 +143,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
 
     /// Whether it has all records that it would have to serve, and none of them is damaged where others have it.
     pub fn is_whole(&self) -> bool {
-        !self.has_holes() && !self.segments.as_ref().is_some_and(Segments::is_rotten)
+        !self.has_holes() && !self.segments.as_ref().is_some_and(Segments::needs_rewrite)
     }
 
     /// Whether some of its records were never here.
@@ -226,10 +226,10 @@ impl<B: IoBackend> RaftGroupLog<B> {
         self.state.borrow_mut().hard_state = hard_state;
     }
 
-    pub(crate) fn note_gap(&self, damaged: Damaged) {
+    pub(crate) fn note_gap(&self, corrupt: CorruptRange) {
         let mut state = self.state.borrow_mut();
-        let from = state.damaged.map_or(damaged.from, |old| old.from.min(damaged.from));
-        state.damaged = Some(Damaged { from, to: damaged.to });
+        let from = state.corrupt_range.map_or(corrupt.from, |old| old.from.min(corrupt.from));
+        state.corrupt_range = Some(CorruptRange { from, to: corrupt.to });
     }
 
     /// Lets go of the state machine's bytes as of the last restart.

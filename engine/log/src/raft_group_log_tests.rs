@@ -11,8 +11,8 @@ fn log() -> RaftGroupLog<MemBackend> {
     RaftGroupLog::new(RaftGroupId::FIRST_DATA, state, None)
 }
 
-fn damaged(from: u64, to: u64) -> Option<Damaged> {
-    Some(Damaged { from: Offset(from), to: Offset(to) })
+fn corrupt(from: u64, to: u64) -> Option<CorruptRange> {
+    Some(CorruptRange { from: Offset(from), to: Offset(to) })
 }
 
 #[test]
@@ -49,14 +49,18 @@ fn a_checkpoint_in_parts_needs_the_file_of_its_first_part_until_the_next_one() {
 #[test]
 fn damage_grows_to_lower_offsets_and_keeps_its_end_where_one_is_known() {
     let log = log();
-    assert!(log.note_rot(Offset(20)) && !log.note_rot(Offset(20)) && !log.note_rot(Offset(21)));
-    assert_eq!(log.damaged(), damaged(20, 20));
-    assert!(log.note_rot(Offset(10)));
-    assert_eq!(log.damaged(), damaged(10, 10), "nothing is known behind it");
-    log.note_gap(Damaged { from: Offset(15), to: Offset(30) });
-    assert_eq!(log.damaged(), damaged(10, 30));
-    assert!(log.note_rot(Offset(5)));
-    assert_eq!(log.damaged(), damaged(5, 30));
+    assert!(
+        log.note_corruption(Offset(20))
+            && !log.note_corruption(Offset(20))
+            && !log.note_corruption(Offset(21))
+    );
+    assert_eq!(log.corrupt_range(), corrupt(20, 20));
+    assert!(log.note_corruption(Offset(10)));
+    assert_eq!(log.corrupt_range(), corrupt(10, 10), "nothing is known behind it");
+    log.note_gap(CorruptRange { from: Offset(15), to: Offset(30) });
+    assert_eq!(log.corrupt_range(), corrupt(10, 30));
+    assert!(log.note_corruption(Offset(5)));
+    assert_eq!(log.corrupt_range(), corrupt(5, 30));
 }
 
 #[test]
@@ -65,9 +69,9 @@ fn an_accepted_loss_lets_the_log_go_on_behind_it_with_nothing_committed_that_is_
     let start = log.state().start.clone();
     log.set_point(&Point { index: Index(8), term: Term(3), ..start });
     log.set_hard_state(HardState { term: Term(2), vote: ReplicaId(7), commit: Index(40) });
-    log.set_damaged(damaged(10, 30));
+    log.set_corrupt_range(corrupt(10, 30));
     log.accept_loss();
     let state = log.state();
-    assert_eq!((state.damaged, state.next_offset), (None, Offset(30)));
+    assert_eq!((state.corrupt_range, state.next_offset), (None, Offset(30)));
     assert_eq!(state.hard_state, HardState { term: Term(3), vote: ReplicaId(7), commit: Index(8) });
 }

@@ -11,7 +11,7 @@ const VERSION: u8 = 2;
 
 /// Acked data that is lost on this node: `from` is the first offset that is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damaged {
+pub struct CorruptRange {
     /// The first offset that may be lost.
     pub from: Offset,
     /// Where intact records go on; equal to `from` when nothing is known behind it.
@@ -38,7 +38,7 @@ pub struct RaftGroupState {
     /// The first offset of each leader epoch, ascending, from the one that holds `log_start`.
     pub epochs: Vec<(Term, Offset)>,
     /// Set while acked data is missing: the partition is served read-only up to it.
-    pub damaged: Option<Damaged>,
+    pub corrupt_range: Option<CorruptRange>,
     /// Committed records that were never here, as half-open ranges, ascending: an install passed them.
     pub holes: Vec<(Offset, Offset)>,
     /// The segments' state, empty for state groups and for partitions without data.
@@ -65,7 +65,7 @@ impl RaftGroupState {
             log_start: Offset(0),
             next_offset: Offset(0),
             epochs: Vec::new(),
-            damaged: None,
+            corrupt_range: None,
             holes: Vec::new(),
             segments: Bytes::new(),
             machine: Bytes::new(),
@@ -76,7 +76,7 @@ impl RaftGroupState {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(160 + self.segments.len() + self.machine.len());
         out.put_u8(if self.holes.is_empty() { 1 } else { VERSION });
-        out.put_u8(u8::from(self.damaged.is_some()));
+        out.put_u8(u8::from(self.corrupt_range.is_some()));
         out.put_u128_le(self.topic.0.as_u128());
         out.put_u32_le(self.partition.0);
         out.put_u64_le(self.replica.0);
@@ -93,9 +93,9 @@ impl RaftGroupState {
             out.put_u32_le(term.0);
             out.put_u64_le(offset.0);
         }
-        if let Some(damaged) = self.damaged {
-            out.put_u64_le(damaged.from.0);
-            out.put_u64_le(damaged.to.0);
+        if let Some(corrupt) = self.corrupt_range {
+            out.put_u64_le(corrupt.from.0);
+            out.put_u64_le(corrupt.to.0);
         }
         if !self.holes.is_empty() {
             out.put_u32_le(self.holes.len() as u32);
@@ -121,7 +121,7 @@ impl RaftGroupState {
                 ),
             ));
         }
-        let has_damage = reader.u8()? != 0;
+        let has_corruption = reader.u8()? != 0;
         let topic = TopicId(uuid::Uuid::from_u128(reader.u128()?));
         let partition = PartitionNumber(reader.u32()?);
         let replica = ReplicaId(reader.u64()?);
@@ -142,8 +142,8 @@ impl RaftGroupState {
         for _ in 0..reader.count(12)? {
             epochs.push((Term(reader.u32()?), Offset(reader.u64()?)));
         }
-        let damaged = match has_damage {
-            true => Some(Damaged { from: Offset(reader.u64()?), to: Offset(reader.u64()?) }),
+        let corrupt = match has_corruption {
+            true => Some(CorruptRange { from: Offset(reader.u64()?), to: Offset(reader.u64()?) }),
             false => None,
         };
         let mut holes = Vec::new();
@@ -164,7 +164,7 @@ impl RaftGroupState {
             log_start,
             next_offset,
             epochs,
-            damaged,
+            corrupt_range: corrupt,
             holes,
             segments,
             machine,

@@ -15,7 +15,7 @@ fn state() -> RaftGroupState {
     state.log_start = Offset(100);
     state.next_offset = Offset(200);
     state.epochs = vec![(Term(2), Offset(50)), (Term(3), Offset(150))];
-    state.damaged = Some(Damaged { from: Offset(160), to: Offset(170) });
+    state.corrupt_range = Some(CorruptRange { from: Offset(160), to: Offset(170) });
     state.segments = Bytes::from_static(b"seg");
     state.machine = Bytes::from_static(b"machine");
     state

@@ -13,7 +13,7 @@ mod trail;
 use crate::journal::{self, Journal, JournalSpec, ScanReport};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::RaftGroupState;
-use crate::segment::{OpenFiles, ReadBudget, SegmentDamage};
+use crate::segment::{OpenFiles, ReadBudget, SegmentCorruption};
 use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
 use checkpoints::Survey;
@@ -54,7 +54,7 @@ pub struct Recovered<B: IoBackend> {
     /// All groups, ascending.
     pub raft_groups: Vec<RecoveredRaftGroup<B>>,
     /// As [`Inspected::unread`].
-    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -66,7 +66,7 @@ pub struct Inspected<B: IoBackend> {
     /// All groups, ascending.
     pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
-    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     /// What the journal shows of other groups.
     pub traces: Traces,
     /// What the scan of the journal said.
@@ -111,7 +111,8 @@ pub async fn recover<B: IoBackend>(
         put_back(backend, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
-    for (&id, raft_group) in replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.damaged().is_some())
+    for (&id, raft_group) in
+        replaying.iter_mut().filter(|(_, raft_group)| raft_group.log.corrupt_range().is_some())
     {
         raft_group.apply_durable(id, replay)?;
         raft_group.give_up_open();
@@ -158,7 +159,7 @@ pub async fn inspect<B: IoBackend>(
 struct PutBack<B: IoBackend> {
     raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
     by_file: BTreeMap<u64, Vec<RaftGroupId>>,
-    unread: BTreeMap<RaftGroupId, SegmentDamage>,
+    unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     traces: Traces,
     report: ScanReport,
 }
@@ -175,7 +176,7 @@ async fn put_back<B: IoBackend>(
     let surveyed = survey.finish();
     let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, surveyed, replay)?;
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
-    replayer.judge(&report.damage);
+    replayer.judge(&report.corruption);
     let unread = replayer.judge_unread();
     for (&id, raft_group) in &replayer.raft_groups {
         raft_group.cross_examine(id);

@@ -17,7 +17,7 @@ mod spreader;
 
 use crate::journal::{Journal, Ticket};
 use crate::raft_group_log::RaftGroupLog;
-use crate::raft_group_state::{Damaged, RaftGroupState};
+use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::recovery::Lost;
 use crate::segment::{OpenFiles, ReadBudget, Segments, SegmentsSpec};
 use bytes::Bytes;
@@ -292,7 +292,7 @@ impl<B: IoBackend> ShardLog<B> {
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);
         let mut state = RaftGroupState::birth(topic, partition, replica, start);
-        state.damaged = Some(Damaged { from: Offset(0), to: lost.end });
+        state.corrupt_range = Some(CorruptRange { from: Offset(0), to: lost.end });
         let log = self.register_raft_group(raft_group, topic, partition, state);
         if !raft_group.is_state() && log.state().start.conf.is_sole_voter(replica) {
             log.note_lost_tail();

@@ -193,17 +193,17 @@ impl Superblock {
     /// # Errors
     /// A newer format, both copies damaged, or the disk.
     pub async fn load<B: IoBackend>(backend: &B, dir: &Path) -> Result<Option<Superblock>> {
-        let Some((newest, damaged)) = Superblock::read(backend, dir).await? else { return Ok(None) };
+        let Some((newest, corrupt)) = Superblock::read(backend, dir).await? else { return Ok(None) };
         // Whoever wrote them may have been killed before their flush: a power loss would then take a node's directory
         // for one that was never formatted.
-        for name in COPIES.into_iter().filter(|name| !damaged.contains(name)) {
+        for name in COPIES.into_iter().filter(|name| !corrupt.contains(name)) {
             let path = dir.join(name);
             let file =
                 backend.open(&path, Access::READ).await.map_err(|error| failed(&path, "opened", &error))?;
             file.sync_data().await.map_err(|error| failed(&path, "flushed", &error))?;
         }
         backend.sync_dir(dir).await.map_err(|error| failed(dir, "flushed", &error))?;
-        for name in damaged {
+        for name in corrupt {
             tracing::warn!(copy = name, dir = %dir.display(), "a copy of the superblock is damaged: writing it again");
             newest.write(backend, dir, name).await?;
         }
@@ -236,8 +236,8 @@ impl Superblock {
             return Err(Error::new(Code::Corrupt, message));
         };
         newest.check(dir)?;
-        let damaged = COPIES.into_iter().zip(&decoded).filter(|(_, copy)| copy.is_none());
-        Ok(Some((newest, damaged.map(|(name, _)| name).collect())))
+        let corrupt = COPIES.into_iter().zip(&decoded).filter(|(_, copy)| copy.is_none());
+        Ok(Some((newest, corrupt.map(|(name, _)| name).collect())))
     }
 
     /// Writes both copies of a new directory's superblock, durably, one after the other.

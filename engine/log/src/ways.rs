@@ -16,12 +16,12 @@ pub const ALL: &[&str] = &[
     OWNERS_UNKNOWN,
     STATE_LOST,
     VOTE_LOST,
-    DAMAGE_OUTLIVED,
+    CORRUPTION_SUPERSEDED,
     PARTS_JOINED,
     PARTS_MISSING,
     TORN_TAIL,
     FILE_LOST,
-    DIRECTORY_DAMAGED,
+    DIRECTORY_CORRUPT,
     BLOCK_UNREADABLE,
     READ_BACK,
     NOT_READ_BACK,
@@ -48,7 +48,7 @@ pub(crate) const STATE_LOST: &str = "the whole state of a group is lost";
 /// A damaged vote or term that nothing later replaces.
 pub(crate) const VOTE_LOST: &str = "a vote or term is lost";
 /// Damage that a later checkpoint or entry makes good.
-pub(crate) const DAMAGE_OUTLIVED: &str = "damage is made good by what lies behind it";
+pub(crate) const CORRUPTION_SUPERSEDED: &str = "damage is made good by what lies behind it";
 /// A checkpoint of several parts.
 pub(crate) const PARTS_JOINED: &str = "a checkpoint is joined from parts";
 /// A checkpoint whose parts are not all there.
@@ -58,7 +58,7 @@ pub(crate) const TORN_TAIL: &str = "a torn tail is cut off";
 /// A whole file of the journal is missing, or its header.
 pub(crate) const FILE_LOST: &str = "a whole file of the journal is lost";
 /// A write's directory is damaged, and nothing else of it.
-pub(crate) const DIRECTORY_DAMAGED: &str = "only the directory of a write is damaged";
+pub(crate) const DIRECTORY_CORRUPT: &str = "only the directory of a write is damaged";
 /// A block that the device does not give.
 pub(crate) const BLOCK_UNREADABLE: &str = "a block of the journal cannot be read";
 /// A reference whose batch is where it says.

@@ -190,7 +190,7 @@ impl<B: IoBackend> Shard<B> {
         // Positions that are damaged are told to nobody; what they say of a topic that is gone harms nothing. Where several nodes
         // are, the one that coordinates the groups sees by itself what is deleted.
         let positions = &self.control_or_refuse()?.offsets;
-        if is_alone(&positions.log) && !positions.is_damaged() {
+        if is_alone(&positions.log) && !positions.is_corrupt() {
             self.commit_offsets_command(&offsets::Command::DeleteTopic { topic }).await?;
         }
         Ok(())

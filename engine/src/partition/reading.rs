@@ -30,10 +30,10 @@ impl<B: IoBackend> Partition<B> {
         self.check_open()?;
         let (start, end) = (self.log_start(), self.high_watermark());
         // Whoever had read further before the damage was found is told of it too, not sent back to the start.
-        if let Some(damaged) = self.damaged().filter(|damaged| from >= damaged.from.max(start)) {
+        if let Some(corruption) = self.corruption().filter(|corruption| from >= corruption.from.max(start)) {
             return Err(Error::new(
                 Code::Corrupt,
-                format!("records from offset {} on are damaged; see `flumen check`", damaged.from),
+                format!("records from offset {} on are damaged; see `flumen check`", corruption.from),
             ));
         }
         if self.follows() {

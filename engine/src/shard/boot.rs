@@ -20,7 +20,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_log::journal::ScanReport;
 use flumen_log::recovery::{self, RecoveredRaftGroup, Replay, Traces};
-use flumen_log::segment::SegmentDamage;
+use flumen_log::segment::SegmentCorruption;
 use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
 use flumen_model::node::topic::TopicSettings;
@@ -133,7 +133,7 @@ pub struct Inspected<B: IoBackend> {
     /// Every group, with its segments.
     pub raft_groups: Vec<Rc<RaftGroupLog<B>>>,
     /// The first batch of a group that the journal refers to, and that is not there.
-    pub unread: BTreeMap<RaftGroupId, SegmentDamage>,
+    pub unread: BTreeMap<RaftGroupId, SegmentCorruption>,
     /// What the journal's scan said.
     pub report: ScanReport,
     /// What the journal shows of groups that are not among them.

@@ -63,7 +63,7 @@ impl<B: IoBackend> Shard<B> {
         let end = reach(&partition.log, from, to)?;
         let segments = partition.log.segments().expect("a partition has segments");
         let read = segments.read(&self.backend, budget, from, end, FILL_PIECE_BYTES).await;
-        let runs = self.judge_read(&partition, read).await?;
+        let runs = self.check_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
     }
@@ -119,7 +119,7 @@ impl<B: IoBackend> Shard<B> {
     /// Has damaged records written again where they lie.
     async fn mend(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
-        while let Some(range) = self.log.rotten(&partition.log).await?
+        while let Some(range) = self.log.next_rewrite_range(&partition.log).await?
             && !partition.closed.get()
             && !self.closing.get()
         {
@@ -259,8 +259,8 @@ pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bo
 fn reach<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
-    let damaged = state.damaged.map(|damaged| damaged.from);
-    let end = [Some(to), Some(state.next_offset), missing, damaged].into_iter().flatten().min();
+    let corruption = state.corrupt_range.map(|corruption| corruption.from);
+    let end = [Some(to), Some(state.next_offset), missing, corruption].into_iter().flatten().min();
     // What is deleted may still lie in the same file as what is not, and be damaged elsewhere.
     let start = log.segments().map_or(state.log_start, |segments| segments.start_offset());
     let end = end.filter(|end| from >= start.min(state.log_start) && *end > from);

@@ -197,7 +197,7 @@ impl<B: IoBackend> Shard<B> {
     /// leader, but not beyond `until`.
     async fn wait_led(&self, partitions: &[Rc<Partition<B>>], until: Mono) -> Result<()> {
         for partition in partitions {
-            while !partition.is_serving() && partition.damaged().is_none() {
+            while !partition.is_serving() && partition.corruption().is_none() {
                 if self.closing.get() {
                     return Err(Error::new(Code::Closed, "the node is closing"));
                 }
@@ -283,7 +283,7 @@ impl<B: IoBackend> Shard<B> {
     fn learn_times(self: &Rc<Self>) {
         let mut untold = self.partitions();
         untold.retain(|partition| {
-            partition.damaged().is_none()
+            partition.corruption().is_none()
                 && partition.log.segments().is_some_and(|segments| segments.has_untold_times())
         });
         if untold.is_empty() {

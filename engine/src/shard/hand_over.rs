@@ -5,7 +5,7 @@ use crate::partition::Partition;
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
-use flumen_log::segment::Rot;
+use flumen_log::segment::CorruptSegment;
 use flumen_model::RaftGroupId;
 use flumen_replication::ReplicaId;
 use std::time::Duration;
@@ -38,11 +38,11 @@ impl<B: IoBackend> Shard<B> {
 
     /// Stored records are damaged here, and others have them. One of these leads from now on; this replica follows, and neither leads
     /// nor stands for election before it has them again, unless nobody else could for long.
-    pub(super) fn leave_to_others(&self, partition: &Partition<B>, rot: &Rot) {
-        let (raft_group, damage) = (partition.raft_group(), &rot.damage);
-        tracing::error!(group = raft_group.0, from = rot.from.0, file = %damage.file.display(), position = damage.position,
-            what = damage.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
-        partition.log.segments().expect("records lie in segments").note_rotten(rot);
+    pub(super) fn fail_over_corrupt_replica(&self, partition: &Partition<B>, found: &CorruptSegment) {
+        let (raft_group, corruption) = (partition.raft_group(), &found.corruption);
+        tracing::error!(group = raft_group.0, from = found.from.0, file = %corruption.file.display(), position = corruption.position,
+            what = corruption.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
+        partition.log.segments().expect("records lie in segments").mark_for_rewrite(found);
         self.copies.lacks(raft_group);
         self.rouse(partition);
         self.offer(partition, false);

@@ -76,10 +76,10 @@ impl<B: IoBackend> Shard<B> {
     /// Finishes, in the background, what a crash cut short: trimmed segments, emptied trash, files that nobody
     /// knows. Called once the shard follows the metadata.
     pub async fn clean_up(&self) {
-        for (raft_group, damage) in
+        for (raft_group, corruption) in
             self.unread.take().iter().filter(|(raft_group, _)| self.partition(**raft_group).is_ok())
         {
-            tracing::error!(group = raft_group.0, file = %damage.file.display(), position = damage.position, what = damage.what,
+            tracing::error!(group = raft_group.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
                 "acked data may be lost: the partition is read-only up to it");
         }
         let result = self.clean_up_or_fail().await;
@@ -162,8 +162,8 @@ impl<B: IoBackend> Shard<B> {
             Some(segments) => segments.repair(&self.backend, self.log.budget(), log.log_start()).await?,
             None => Repaired::default(),
         };
-        let damaged = log.damaged();
-        if damaged.is_none() && repaired.is_empty() {
+        let corruption = log.corrupt_range();
+        if corruption.is_none() && repaired.is_empty() {
             return Err(Error::new(
                 Code::InvalidRequest,
                 "the partition is not damaged: nothing is to be accepted",
@@ -175,7 +175,7 @@ impl<B: IoBackend> Shard<B> {
         let mut lost = repaired.lost;
         // What the journal has lost lies behind what is stored.
         let behind = lost.last().map_or(Offset(0), |last| last.1);
-        let of_journal = damaged.map(|damaged| (damaged.from.max(behind), damaged.to));
+        let of_journal = corruption.map(|corruption| (corruption.from.max(behind), corruption.to));
         lost.extend(of_journal.filter(|(from, to)| from < to));
         for (from, to) in &lost {
             tracing::warn!(
@@ -185,10 +185,10 @@ impl<B: IoBackend> Shard<B> {
                 "the loss of damaged records is accepted"
             );
         }
-        if let Some(damaged) = damaged {
+        if let Some(corruption) = corruption {
             tracing::warn!(
                 group = raft_group.0,
-                from = damaged.from.0,
+                from = corruption.from.0,
                 "the partition is not taken for damaged any more"
             );
         }

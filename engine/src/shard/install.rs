@@ -119,7 +119,7 @@ impl<B: IoBackend> Shard<B> {
         let mut state = RaftGroupState {
             segments: Bytes::new(),
             holes: Vec::new(),
-            damaged: None,
+            corrupt_range: None,
             ..log.state().clone()
         };
         state.machine = match self.large_machine(raft_group) {

@@ -83,20 +83,20 @@ impl<B: IoBackend> Shard<B> {
         };
         // While it was read, retention may have taken it away: say that rather than what the disk said.
         partition.check_readable(from)?;
-        self.judge_read(partition, read).await
+        self.check_read(partition, read).await
     }
 
     /// After a read that met damage: looks at the segment as a whole. When it is true the partition is read-only from
     /// the first offset that cannot be served, which a checkpoint remembers, or it is left to others; else the read alone failed.
-    pub(super) async fn judge_read<T>(
+    pub(super) async fn check_read<T>(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
         read: Result<T>,
     ) -> Result<T> {
         match read {
             Err(error) if error.code == Code::Corrupt => {
-                self.mark_rot(partition).await;
-                if partition.log.damaged().is_some() {
+                self.locate_corruption(partition).await;
+                if partition.log.corrupt_range().is_some() {
                     return Err(error);
                 }
                 if !partition.log.is_whole() {
@@ -111,28 +111,28 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    async fn mark_rot(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
+    async fn locate_corruption(self: &Rc<Self>, partition: &Rc<Partition<B>>) {
         let (shard, partition) = (self.clone(), partition.clone());
         // A task of its own: a reader that goes away must not leave this half done.
         let marked = self.backend.spawn(async move {
             let Some(segments) = partition.log.segments() else { return };
-            let rot = segments.find_rot(&shard.backend, shard.log.budget(), partition.log_start()).await;
-            let Some(rot) = rot.filter(|_| !partition.closed.get()) else { return };
+            let found = segments.find_corruption(&shard.backend, shard.log.budget(), partition.log_start()).await;
+            let Some(found) = found.filter(|_| !partition.closed.get()) else { return };
             if !is_alone(&partition.log) {
-                return shard.leave_to_others(&partition, &rot);
+                return shard.fail_over_corrupt_replica(&partition, &found);
             }
-            let damage = &rot.damage;
-            tracing::error!(group = partition.raft_group().0, from = rot.from.0, file = %damage.file.display(),
-                position = damage.position, what = damage.what,
+            let corruption = &found.corruption;
+            tracing::error!(group = partition.raft_group().0, from = found.from.0, file = %corruption.file.display(),
+                position = corruption.position, what = corruption.what,
                 "acked records are damaged: the partition is read-only up to them");
-            if partition.note_rot(rot.from) {
-                drop(shard.backend.spawn(shard.clone().remember_rot(partition)));
+            if partition.mark_corrupt(found.from) {
+                drop(shard.backend.spawn(shard.clone().checkpoint_corruption(partition)));
             }
         });
         marked.await;
     }
 
-    async fn remember_rot(self: Rc<Self>, partition: Rc<Partition<B>>) {
+    async fn checkpoint_corruption(self: Rc<Self>, partition: Rc<Partition<B>>) {
         if let Err(error) = self.log.checkpoint(&partition.log, &*self).await {
             // The spreader meets the same disk and ends the process if it must; the next read finds the damage again.
             tracing::error!(group = partition.raft_group().0, %error, "damage is not remembered over a restart");
@@ -175,7 +175,7 @@ impl<B: IoBackend> Shard<B> {
         let mut from = partition.log_start();
         loop {
             let found = segments.offset_for_time(&self.backend, self.log.budget(), from, time).await;
-            let found = self.judge_read(partition, found).await?;
+            let found = self.check_read(partition, found).await?;
             // The log start may have moved meanwhile.
             let found = found.map(|(offset, _)| offset.max(partition.log_start()));
             let Some(offset) = found.filter(|offset| *offset < partition.high_watermark()) else {

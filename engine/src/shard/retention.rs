@@ -153,7 +153,7 @@ impl<B: IoBackend> Shard<B> {
         let window = Duration::from_millis(policy.grace_ms.max(self.limits.retention_grace_ms));
         state.appends.record(mono, partition.high_watermark(), window);
         // A corrupt partition is read-only: the operator may want what is left.
-        let is_writable = partition.is_serving() && partition.damaged().is_none();
+        let is_writable = partition.is_serving() && partition.corruption().is_none();
         let segments = partition.log.segments().filter(|_| is_writable);
         let Some((segments, topic)) = segments.zip(view.topic_by_id(partition.topic())) else { return };
         let now = policy.time.for_expiry(mono, local);

@@ -92,7 +92,7 @@ impl<B: IoBackend> Shard<B> {
     async fn remove_all(self: &Rc<Self>, stored: &[Stored]) -> Result<()> {
         for (raft_group, ..) in stored {
             let Some(old) = self.partitions.borrow().get(raft_group).cloned() else { continue };
-            match old.damaged() {
+            match old.corruption() {
                 Some(_) => tracing::warn!(
                     group = raft_group.0,
                     "a damaged replica is deleted, and a new one is filled from the others"

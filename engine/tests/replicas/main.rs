@@ -4,12 +4,12 @@
 
 mod away;
 mod cluster;
+mod corruption;
 mod judge;
 mod node;
 mod producer;
 mod rest;
 mod room;
-mod rot;
 mod state;
 mod watchers;
 mod wire;

@@ -141,7 +141,7 @@ pub struct Described {
     /// Its disk takes no more records.
     pub is_full: bool,
     /// Where its damage begins, if there is any.
-    pub damaged_from: Option<Offset>,
+    pub corrupt_from: Option<Offset>,
 }
 
 /// Creates a topic. Answered when every core knows it.

@@ -13,7 +13,7 @@ pub(crate) enum Exit {
     /// The command line or a request is wrong.
     Usage = 64,
     /// Stored data is damaged.
-    Damaged = 65,
+    Corrupt = 65,
     /// A node is needed and cannot be reached, or it is closing.
     Unavailable = 69,
     /// A bug.
@@ -35,7 +35,7 @@ impl Exit {
     pub(crate) const ALL: &'static [(Exit, &'static str)] = &[
         (Exit::Ok, "done"),
         (Exit::Usage, "the command line or the request is wrong: change it"),
-        (Exit::Damaged, "acked data is damaged: see `flumen check`; restarting does not help"),
+        (Exit::Corrupt, "acked data is damaged: see `flumen check`; restarting does not help"),
         (
             Exit::Unavailable,
             "the node cannot be reached or is closing: is it running, and is --server right?",
@@ -63,7 +63,7 @@ impl Exit {
                 Kind::Retry | Kind::NotLeader => Exit::Retry,
                 Kind::Invalid => Exit::Usage,
                 Kind::Full => Exit::Limit,
-                Kind::Corrupt => Exit::Damaged,
+                Kind::Corrupt => Exit::Corrupt,
                 Kind::Closed => Exit::Unavailable,
             },
         }

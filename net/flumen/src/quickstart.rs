@@ -77,7 +77,7 @@ fn quickstart(args: &QuickstartArgs, form: Form) -> Result<Exit> {
         Some(stop) => node.running.watch(&stop),
         None => node.running.stop().map(|()| Exit::Ok)?,
     };
-    Ok(if report.whole { end } else { Exit::Damaged })
+    Ok(if report.whole { end } else { Exit::Corrupt })
 }
 
 fn enough(args: &QuickstartArgs, node: &Node) -> Enough {

@@ -7,9 +7,9 @@ use flumen_engine::metadata::{MetadataView, Partition, Replica, Topic};
 use flumen_engine::{Inspected, inspect};
 use flumen_io::{IoBackend, Lock, Machine};
 use flumen_log::journal::ScanReport;
-use flumen_log::segment::{ReadBudget, SegmentDamage, Visitor};
+use flumen_log::segment::{ReadBudget, SegmentCorruption, Visitor};
 use flumen_log::superblock::Superblock;
-use flumen_log::{Damaged, RaftGroupLog};
+use flumen_log::{CorruptRange, RaftGroupLog};
 use flumen_model::node::limits::Limits;
 use flumen_model::{NodeId, Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId};
 use std::io;
@@ -37,14 +37,14 @@ pub struct PartitionReport {
     /// Bytes of batches.
     pub bytes: u64,
     /// Acked data that is missing or cannot be served, in the journal or in its segments.
-    pub damaged: Option<Damaged>,
+    pub corrupt: Option<CorruptRange>,
     /// Offset ranges, half open, that are damaged in its segments: a repair would give them up.
     pub lost: Vec<(Offset, Offset)>,
 }
 
 /// One damaged place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamageReport {
+pub struct CorruptionReport {
     /// The file.
     pub file: PathBuf,
     /// Where in it.
@@ -69,7 +69,7 @@ pub struct Report {
     /// Partitions, by group.
     pub partitions: Vec<PartitionReport>,
     /// Damage.
-    pub damage: Vec<DamageReport>,
+    pub corruption: Vec<CorruptionReport>,
     /// Bytes of intact journal writes.
     pub journal_bytes: u64,
     /// Frames in them.
@@ -92,9 +92,9 @@ pub fn check<M: Machine>(machine: M, data: PathBuf, limits: Limits) -> Result<Re
 /// As [`check`].
 pub async fn check_directory<B: IoBackend>(backend: &B, data: &Path, limits: &Limits) -> Result<Report> {
     let lock = lock_if_writable(backend, data).await?;
-    let (superblock, damaged_copies) =
+    let (superblock, corrupt_copies) =
         Superblock::read(backend, data).await?.ok_or_else(|| holds_no_node(data))?;
-    for name in damaged_copies {
+    for name in corrupt_copies {
         tracing::warn!(copy = name, "a copy of the superblock is damaged: the next start writes it again");
     }
     let mut report = Report {
@@ -132,8 +132,8 @@ fn add_journal(report: &mut Report, scan: &ScanReport) {
     report.journal_bytes += scan.bytes;
     report.journal_frames += scan.frames;
     report.torn += usize::from(scan.torn.is_some());
-    for one in &scan.damage {
-        report.damage.push(DamageReport {
+    for one in &scan.corruption {
+        report.corruption.push(CorruptionReport {
             file: one.file.clone(),
             position: one.position,
             what: one.what.clone(),
@@ -164,13 +164,14 @@ async fn add_partitions<B: IoBackend>(
         let mut partition = partition_report(topic.name.as_str(), shard, log);
         if let Some(segments) = log.segments() {
             let owner = (partition.topic.clone(), partition.partition);
-            let mut collector = Collector { owner, damage: &mut report.damage, lost: &mut partition.lost };
+            let mut collector =
+                Collector { owner, corruption: &mut report.corruption, lost: &mut partition.lost };
             segments.verify_from(backend, &budget, partition.log_start, &mut collector).await;
             found
                 .unread
                 .get(&log.raft_group())
                 .into_iter()
-                .for_each(|damage| collector.damaged(damage.clone()));
+                .for_each(|corruption| collector.on_corruption(corruption.clone()));
         }
         note_lost(&mut partition);
         add_known(report, &partition, &journal_dir);
@@ -187,7 +188,7 @@ fn add_lost(
     end: Offset,
 ) {
     let (name, raft_group) = (topic.name.to_string(), partition.raft_group);
-    report.damage.push(DamageReport {
+    report.corruption.push(CorruptionReport {
         file: journal_dir.to_path_buf(),
         position: 0,
         what: format!("no file has a checkpoint of group {raft_group}: what the partition held is lost"),
@@ -202,25 +203,30 @@ fn add_lost(
         log_start: Offset(0),
         end: Offset(0),
         bytes: 0,
-        damaged: Some(Damaged { from: Offset(0), to: end }),
+        corrupt: Some(CorruptRange { from: Offset(0), to: end }),
         lost: Vec::new(),
     });
 }
 
 /// Damage that an earlier start found has a name too, when the place itself is gone meanwhile.
 fn add_known(report: &mut Report, partition: &PartitionReport, journal_dir: &Path) {
-    let Some(damaged) = partition.damaged else { return };
+    let Some(corrupt) = partition.corrupt else { return };
     let owner = Some((partition.topic.clone(), partition.partition));
     let is_named = report
-        .damage
+        .corruption
         .iter()
         .any(|one| one.owner == owner || (one.owner.is_none() && one.file.starts_with(journal_dir)));
     if !is_named {
         let what = format!(
             "an earlier start found the partition damaged from offset {} on and marked it",
-            damaged.from
+            corrupt.from
         );
-        report.damage.push(DamageReport { file: journal_dir.to_path_buf(), position: 0, what, owner });
+        report.corruption.push(CorruptionReport {
+            file: journal_dir.to_path_buf(),
+            position: 0,
+            what,
+            owner,
+        });
     }
 }
 
@@ -235,7 +241,7 @@ fn partition_report<B: IoBackend>(topic: &str, shard: ShardId, log: &Rc<RaftGrou
         log_start: state.log_start,
         end: state.next_offset,
         bytes: log.segments().map_or(0, |segments| segments.stored_bytes()),
-        damaged: state.damaged,
+        corrupt: state.corrupt_range,
         lost: Vec::new(),
     }
 }
@@ -245,22 +251,22 @@ fn note_lost(partition: &mut PartitionReport) {
     let log_start = partition.log_start;
     let Some(&(from, _)) = partition.lost.iter().find(|(_, to)| *to > log_start) else { return };
     let from = from.max(log_start);
-    let known = partition.damaged.filter(|known| known.to > known.from);
-    let from = partition.damaged.map_or(from, |known| known.from.min(from));
-    partition.damaged = Some(Damaged { from, to: known.map_or(from, |known| known.to) });
+    let known = partition.corrupt.filter(|known| known.to > known.from);
+    let from = partition.corrupt.map_or(from, |known| known.from.min(from));
+    partition.corrupt = Some(CorruptRange { from, to: known.map_or(from, |known| known.to) });
 }
 
 /// What the check of one partition's segments finds.
 struct Collector<'a> {
     owner: (String, PartitionNumber),
-    damage: &'a mut Vec<DamageReport>,
+    corruption: &'a mut Vec<CorruptionReport>,
     lost: &'a mut Vec<(Offset, Offset)>,
 }
 
 impl Visitor for Collector<'_> {
-    fn damaged(&mut self, damage: SegmentDamage) {
-        let SegmentDamage { file, position, what, .. } = damage;
-        self.damage.push(DamageReport { file, position, what, owner: Some(self.owner.clone()) });
+    fn on_corruption(&mut self, corruption: SegmentCorruption) {
+        let SegmentCorruption { file, position, what, .. } = corruption;
+        self.corruption.push(CorruptionReport { file, position, what, owner: Some(self.owner.clone()) });
     }
 
     fn lost(&mut self, from: Offset, to: Offset) {

@@ -40,7 +40,7 @@ pub struct ShardReport {
     /// Its partitions.
     pub partitions: Vec<PartitionEnd>,
     /// Those of them whose replica here is known to be damaged.
-    pub partitions_damaged: usize,
+    pub partitions_corrupt: usize,
     /// How its groups stand in the cluster; none of a node that is alone.
     pub standing: Option<ShardStanding>,
     /// What its journal's writer has done.
@@ -111,7 +111,7 @@ pub(crate) async fn report_if_wanted<B: IoBackend>(
 
 async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
     let all = shard.partitions();
-    let (mut partitions, mut partitions_damaged) = (Vec::with_capacity(all.len()), 0);
+    let (mut partitions, mut partitions_corrupt) = (Vec::with_capacity(all.len()), 0);
     for some in all.chunks(PARTITIONS_SLICE) {
         partitions.extend(some.iter().map(|partition| PartitionEnd {
             topic: partition.topic(),
@@ -119,14 +119,14 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
             log_start: partition.log_start(),
             high_watermark: partition.high_watermark(),
         }));
-        partitions_damaged += some.iter().filter(|partition| partition.damaged().is_some()).count();
+        partitions_corrupt += some.iter().filter(|partition| partition.corruption().is_some()).count();
         backend.yield_now().await;
     }
     let (log, journal, figures) = (shard.log(), shard.log().journal(), shard.figures());
     ShardReport {
         shard: shard.id(),
         partitions,
-        partitions_damaged,
+        partitions_corrupt,
         standing: shard.view().is_cluster().then(|| shard.standing()),
         journal: journal.stats(),
         journal_files_live: journal.live_files(),

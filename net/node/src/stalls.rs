@@ -173,7 +173,7 @@ async fn open_stall<B: IoBackend>(
         frames = found.frames,
         bytes = found.bytes,
         torn = found.torn.is_some(),
-        damage = found.damage.len(),
+        damage = found.corruption.len(),
         "shard recovered"
     );
     let observer = common.observer.clone();

@@ -143,7 +143,7 @@ fn delete_under_load(packed: &[u8], seed: u64) -> bool {
     assert!(world.files().iter().all(|(path, _)| !is_in(path, "/trash/")), "the trash is empty");
     assert_eq!(topic_folders(&world).len(), 1, "only the other topic has files: {:?}", topic_folders(&world));
     let report = check(MemMachine::new(world, 5), DATA.into(), Limits::simulation()).unwrap();
-    assert_eq!((report.topics, report.damage), (1, vec![]));
+    assert_eq!((report.topics, report.corruption), (1, vec![]));
     hit.load(Ordering::Relaxed)
 }
 
@@ -254,7 +254,7 @@ fn is_gone_or_whole(world: &MemWorld, acked: bool, what: &str) -> bool {
     assert_eq!(topic_folders(world).len(), left, "{what}: {:?}", topic_folders(world));
     assert!(world.files().iter().all(|(path, _)| !is_in(path, "/trash/")), "{what}: the trash is empty");
     let report = check(MemMachine::new(world.clone(), 5), DATA.into(), Limits::simulation()).unwrap();
-    assert_eq!((report.topics, report.damage), (left, vec![]), "{what}");
+    assert_eq!((report.topics, report.corruption), (left, vec![]), "{what}");
     gone
 }
 

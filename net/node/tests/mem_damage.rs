@@ -38,10 +38,10 @@ fn a_sound_directory_has_no_damage_and_check_tells_what_it_holds() {
     let world = MemWorld::new();
     fill(&world, 30);
     let report = checked(&world);
-    assert_eq!(report.damage, []);
+    assert_eq!(report.corruption, []);
     assert_eq!((report.topics, report.partitions.len()), (2, 2));
     for partition in &report.partitions {
-        assert_eq!((partition.log_start, partition.end, partition.damaged), (Offset(0), Offset(30), None));
+        assert_eq!((partition.log_start, partition.end, partition.corrupt), (Offset(0), Offset(30), None));
     }
 }
 
@@ -51,10 +51,10 @@ fn rot_in_acked_data_makes_its_partition_read_only_up_to_it_until_the_loss_is_ac
     fill(&world, 30);
     let (file, _) = rot(&world, "order 20.");
     let report = checked(&world);
-    assert_eq!(report.damage.len(), 1);
-    assert_eq!(report.damage[0].file, file);
-    assert_eq!(report.partitions[0].damaged.map(|damaged| damaged.from), Some(Offset(20)));
-    assert_eq!(report.partitions[1].damaged, None, "the other topic is unharmed");
+    assert_eq!(report.corruption.len(), 1);
+    assert_eq!(report.corruption[0].file, file);
+    assert_eq!(report.partitions[0].corrupt.map(|damaged| damaged.from), Some(Offset(20)));
+    assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
     // Twice: the damage is remembered even when the journal has moved on.
     for seed in [2, 3] {

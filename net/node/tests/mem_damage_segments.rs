@@ -96,7 +96,7 @@ fn checked(world: &MemWorld) -> Report {
 
 /// Every byte is whole and nobody is marked: `flumen check` exits with 0.
 fn is_whole(report: &Report) -> bool {
-    report.damage.is_empty() && report.partitions.iter().all(|partition| partition.damaged.is_none())
+    report.corruption.is_empty() && report.partitions.iter().all(|partition| partition.corrupt.is_none())
 }
 
 fn repair(world: &MemWorld, seed: u64) -> Result<Vec<(Offset, Offset)>> {
@@ -156,11 +156,11 @@ fn rot_in_a_stored_segment_makes_its_partition_read_only_up_to_it_until_the_loss
     assert!(is_whole(&checked(&world)));
     let lost = rot(&world, 30);
     let report = checked(&world);
-    assert_eq!(report.damage.len(), 1);
-    assert_eq!(report.damage[0].owner, Some(("orders".into(), PartitionNumber(0))));
-    assert_eq!(report.partitions[0].damaged.map(|damaged| damaged.from), Some(Offset(lost.start)));
+    assert_eq!(report.corruption.len(), 1);
+    assert_eq!(report.corruption[0].owner, Some(("orders".into(), PartitionNumber(0))));
+    assert_eq!(report.partitions[0].corrupt.map(|damaged| damaged.from), Some(Offset(lost.start)));
     assert_eq!(report.partitions[0].lost, [(Offset(lost.start), Offset(lost.end))]);
-    assert_eq!(report.partitions[1].damaged, None, "the other topic is unharmed");
+    assert_eq!(report.partitions[1].corrupt, None, "the other topic is unharmed");
 
     let hit = lost.clone();
     run(&world, 2, move |_, asker, orders, other| async move {
@@ -248,8 +248,8 @@ fn rot_in_the_index_costs_no_record() {
     for (seed, position, by_reader) in places {
         world.corrupt(&index, position, 2).unwrap();
         let report = checked(&world);
-        assert_eq!(report.damage.len(), 1, "{:?}", report.damage);
-        assert_eq!((&report.damage[0].file, report.partitions[0].damaged), (&index, None));
+        assert_eq!(report.corruption.len(), 1, "{:?}", report.corruption);
+        assert_eq!((&report.corruption[0].file, report.partitions[0].corrupt), (&index, None));
         if !by_reader {
             assert_eq!(repair(&world, seed), Ok(vec![]), "no record is lost");
             assert!(is_whole(&checked(&world)));
@@ -390,8 +390,12 @@ fn a_mark_without_damage_is_cleared_by_a_repair_that_gives_nothing_up() {
     let after: Vec<_> = segments(&world).iter().map(|(path, _)| world.read_file(path).unwrap()).collect();
     assert!(before == after);
     let report = checked(&world);
-    assert!(report.partitions[0].damaged.is_some(), "it is still marked");
-    assert!(report.damage.len() == 1 && report.damage[0].what.contains("marked it"), "{:?}", report.damage);
+    assert!(report.partitions[0].corrupt.is_some(), "it is still marked");
+    assert!(
+        report.corruption.len() == 1 && report.corruption[0].what.contains("marked it"),
+        "{:?}",
+        report.corruption
+    );
     assert_eq!(repair(&world, 3), Ok(vec![]));
     assert!(is_whole(&checked(&world)));
     run(&world, 4, move |_, asker, orders, _| async move {

@@ -589,8 +589,8 @@ fn check_directory(world: &MemWorld, model: &Shared) {
     let report = check(MemMachine::new(world.clone(), 5), "/data".into(), Limits::simulation());
     match report {
         Ok(report) => {
-            assert_eq!(report.damage, [], "a crash is no damage");
-            assert!(report.partitions.iter().all(|partition| partition.damaged.is_none()));
+            assert_eq!(report.corruption, [], "a crash is no damage");
+            assert!(report.partitions.iter().all(|partition| partition.corrupt.is_none()));
         }
         Err(error) => assert!(!model.lock().unwrap().served, "the directory served before: {error}"),
     }

@@ -58,7 +58,7 @@ struct Nobody;
 impl ScanVisitor for Nobody {
     fn on_write(&mut self, _: Lsn, _: &[journal::ScannedFrame]) {}
 
-    fn on_corruption(&mut self, _: &journal::Damage) {}
+    fn on_corruption(&mut self, _: &journal::JournalCorruption) {}
 }
 
 fn journals() -> Vec<Seed> {

@@ -12,7 +12,7 @@ use flumen_engine::offsets::{
 };
 use flumen_engine::producers::{BatchSequence, Producers};
 use flumen_engine::shares::{self, Fate, Reason, Settle, Shares};
-use flumen_log::{Damaged, RaftGroupState};
+use flumen_log::{CorruptRange, RaftGroupState};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
 use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
@@ -216,7 +216,7 @@ fn checkpoints() -> Vec<Seed> {
     let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };
     used.note_epoch(Term(1), Offset(0));
     used.note_epoch(Term(2), Offset(50));
-    used.damaged = Some(Damaged { from: Offset(60), to: Offset(70) });
+    used.corrupt_range = Some(CorruptRange { from: Offset(60), to: Offset(70) });
     let mut holed = used.clone();
     holed.note_hole(Offset(20), Offset(40));
     vec![

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 
 pub(super) fn journal(data: &[u8]) {
     let report = journal::fuzz_scan_file(data);
-    for damage in &report.damage {
+    for damage in &report.corruption {
         assert!(damage.from < damage.to, "damage has a place: {damage:?}");
     }
 }

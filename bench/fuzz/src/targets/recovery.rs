@@ -81,7 +81,7 @@ pub(super) fn recovery(data: &[u8]) {
                 let shown = read_all(&backend, &log).await;
                 groups.insert(log.raft_group(), shown);
             }
-            Some((groups, found.traces, !found.report.damage.is_empty()))
+            Some((groups, found.traces, !found.report.corruption.is_empty()))
         });
         edits.iter().rev().for_each(|edit| edit.apply(base));
         judge(base, &outcome, edits.len());
@@ -90,7 +90,7 @@ pub(super) fn recovery(data: &[u8]) {
 
 async fn read_all(backend: &MemBackend, log: &Rc<RaftGroupLog<MemBackend>>) -> Shown {
     let budget = ReadBudget::new(1 << 20, 128 * 1024);
-    let mut shown = Shown { batches: Vec::new(), admits: log.damaged().is_some() };
+    let mut shown = Shown { batches: Vec::new(), admits: log.corrupt_range().is_some() };
     let Some(segments) = log.segments() else { return shown };
     let (mut from, end) = (log.log_start(), log.high_watermark());
     while from < end {

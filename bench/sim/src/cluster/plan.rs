@@ -134,7 +134,7 @@ pub struct ClusterPlan {
     /// The topic's `min.insync.replicas`.
     pub replicas_min: u32,
     /// The machine whose disk may rot.
-    pub rotten: usize,
+    pub bit_rot_node: usize,
     /// One trouble after the other, each for long: the other nodes must go on meanwhile.
     pub is_one_by_one: bool,
     /// So long everything takes from one node to another, beside what it always takes.
@@ -191,7 +191,7 @@ impl ClusterPlan {
             members: if chance.one_in(1, 2) { chance.between(1, 3) as u32 } else { 0 },
             has_operator: chance.one_in(1, 2),
             replicas_min: [1, 2, 2, 3][chance.below(4) as usize],
-            rotten: chance.below(NODES as u64) as usize,
+            bit_rot_node: chance.below(NODES as u64) as usize,
             is_one_by_one: false,
             apart: Duration::ZERO,
             are_slow: false,

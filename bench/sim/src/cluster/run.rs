@@ -294,8 +294,8 @@ async fn create(scene: &Scene, guide: &mut Guide) -> Result<(), String> {
 fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
     let mut found = Vec::new();
     let wanted = wanted(&book.oracle.borrow());
-    let has_rotted = |node: usize| {
-        node == plan.rotten && machines[node].world().fired().get("rot").is_some_and(|times| *times > 0)
+    let has_bit_rot = |node: usize| {
+        node == plan.bit_rot_node && machines[node].world().fired().get("rot").is_some_and(|times| *times > 0)
     };
     for (node, machine) in machines.iter().enumerate() {
         if book.unused.borrow().contains(&node) {
@@ -303,7 +303,7 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
             continue;
         }
         // What has rotted is called damaged. What is not called so is as good as everywhere else.
-        if has_rotted(node) && is_called_damaged(machine.world().copy(), plan.seed) {
+        if has_bit_rot(node) && is_reported_corrupt(machine.world().copy(), plan.seed) {
             book.stats.borrow_mut().count("disks that are called damaged", 1);
             found.push(None);
             continue;
@@ -323,11 +323,11 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
 }
 
 /// Whether a stopped node's directory is refused, or `flumen check` finds something wrong with it.
-fn is_called_damaged(disk: MemWorld, seed: u64) -> bool {
+fn is_reported_corrupt(disk: MemWorld, seed: u64) -> bool {
     let report = check(MemMachine::new(disk, seed), DATA.into(), site::limits());
     !report.is_ok_and(|report| {
-        let is_damaged = |part: &PartitionReport| part.damaged.is_some() || !part.lost.is_empty();
-        report.damage.is_empty() && !report.partitions.iter().any(is_damaged)
+        let is_corrupt = |part: &PartitionReport| part.corrupt.is_some() || !part.lost.is_empty();
+        report.corruption.is_empty() && !report.partitions.iter().any(is_corrupt)
     })
 }
 

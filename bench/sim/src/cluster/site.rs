@@ -45,7 +45,7 @@ pub(super) struct Site {
     /// Its node may give up: its disk does not do what it must.
     excused: Cell<bool>,
     /// Bits of its disk have flipped.
-    is_rotten: Cell<bool>,
+    has_bit_rot: Cell<bool>,
     /// When it last got an empty disk.
     disk_lost_at: Cell<Option<u64>>,
     faults: RefCell<Faults>,
@@ -189,7 +189,7 @@ impl Site {
             running,
             rests_until: Cell::new(0),
             excused: Cell::new(false),
-            is_rotten: Cell::new(false),
+            has_bit_rot: Cell::new(false),
             disk_lost_at: Cell::new(None),
             faults: RefCell::default(),
             slowness: plan.slowness,
@@ -215,8 +215,8 @@ impl Site {
     }
 
     /// Its disk rots from now on: what is on it may be refused for ever.
-    pub(super) fn rot(&self) {
-        self.is_rotten.set(true);
+    pub(super) fn inject_bit_rot(&self) {
+        self.has_bit_rot.set(true);
         self.excused.set(true);
     }
 
@@ -234,8 +234,8 @@ impl Site {
         self.running.borrow().seen.failed.get().is_some_and(|error| error.message.contains("was removed"))
     }
 
-    pub(super) fn is_rotten(&self) -> bool {
-        self.is_rotten.get()
+    pub(super) fn has_bit_rot(&self) -> bool {
+        self.has_bit_rot.get()
     }
 
     pub(super) fn set_silent(&self, is_silent: bool) {
@@ -302,7 +302,7 @@ impl Site {
     }
 
     pub(super) fn excuse(&self, excused: bool) {
-        self.excused.set(excused || self.is_rotten());
+        self.excused.set(excused || self.has_bit_rot());
     }
 
     /// Ends what troubles leave behind.

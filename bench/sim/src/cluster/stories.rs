@@ -242,20 +242,20 @@ pub(super) const STORIES: [ClusterScenario; 22] = [
     story(
         "rot",
         "Bits of one disk flip while it is read and written.",
-        &[Kind::Rot, Kind::Kill, Kind::Stop],
-        |_, plan| plan.troubles[0].kind = Kind::Rot,
+        &[Kind::BitRot, Kind::Kill, Kind::Stop],
+        |_, plan| plan.troubles[0].kind = Kind::BitRot,
     ),
     story(
         "rotten-leader",
         "Bits of one disk flip, and everything on it is read again and again while its node leads.",
-        &[Kind::Rot, Kind::Stop],
+        &[Kind::BitRot, Kind::Stop],
         |_, plan| {
             (plan.partitions, plan.producers, plan.cores, plan.large) = (3, 1, 1, 100);
             (plan.has_rereader, plan.has_operator) = (true, false);
             plan.troubles.truncate(3);
             // What others have is asked for meanwhile.
             plan.troubles.iter_mut().for_each(|one| one.lasts = one.lasts.min(Duration::from_secs(1)));
-            (plan.troubles[0].kind, plan.troubles[0].aim.path) = (Kind::Rot, "/t/".to_string());
+            (plan.troubles[0].kind, plan.troubles[0].aim.path) = (Kind::BitRot, "/t/".to_string());
             // By then there is more than a cache holds.
             (plan.troubles[0].after, plan.troubles[0].lasts) =
                 (Duration::from_secs(1), Duration::from_secs(2));

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// What a full disk still has.
 const FREE_BYTES: u64 = 64 << 10;
 /// Bits of a machine's disk that rot in a seed, at most.
-const ROTTEN_BITS_MAX: u64 = 12;
+const FLIPPED_BITS_MAX: u64 = 12;
 /// Where journals and topics lie.
 const JOURNAL: &str = "/journal/";
 const TOPICS: &str = "/t/";
@@ -60,7 +60,7 @@ pub enum Kind {
     /// There is no room.
     FullDisk,
     /// Bits of the disk flip; of one machine's only, ever.
-    Rot,
+    BitRot,
     /// The wall clock jumps, and runs too fast or too slowly.
     WallClock,
     /// Timers fire late, cores stand still for a moment, and what one tells another takes long.
@@ -132,7 +132,7 @@ impl Trouble {
     pub(super) async fn befall(self, scene: Rc<Scene>) {
         let before = scene.leader();
         let at = match self.whom {
-            _ if self.kind == Kind::Rot => scene.plan.rotten,
+            _ if self.kind == Kind::BitRot => scene.plan.bit_rot_node,
             Whom::Leader => before,
             Whom::Coordinator => scene.coordinator(),
             Whom::Lender => scene.lender.get(),
@@ -238,15 +238,15 @@ impl Trouble {
                 scene.backend.sleep(lasts).await;
                 site.set_slow(scene.plan.are_slow);
             }
-            Kind::Rot => {
-                site.rot();
+            Kind::BitRot => {
+                site.inject_bit_rot();
                 site.change_faults(|faults| {
-                    faults.disk.rot = Pace::every(lasts / 8).at_most(ROTTEN_BITS_MAX);
-                    faults.disk.rot_paths =
+                    faults.disk.bit_rot = Pace::every(lasts / 8).at_most(FLIPPED_BITS_MAX);
+                    faults.disk.bit_rot_paths =
                         vec![if self.aim.path == JOURNAL { JOURNAL } else { TOPICS }.to_string()];
                 });
                 scene.backend.sleep(lasts).await;
-                site.change_faults(|faults| faults.disk.rot = Pace::default());
+                site.change_faults(|faults| faults.disk.bit_rot = Pace::default());
             }
             Kind::WallClock => {
                 machine.world().set_wall_clock(self.wall_error_ms(site.number), i64::from(self.degree) * 100);
@@ -317,7 +317,7 @@ impl fmt::Display for Told<'_> {
             Kind::SlowDisk => write!(f, "the disk of node {at} is slow for {lasts:?}"),
             Kind::HangingDisk => write!(f, "the disk of node {at} does nothing for {lasts:?}"),
             Kind::FullDisk => write!(f, "the disk of node {at} is full for {lasts:?}"),
-            Kind::Rot => write!(f, "the disk of node {at} rots for {lasts:?}"),
+            Kind::BitRot => write!(f, "the disk of node {at} rots for {lasts:?}"),
             Kind::WallClock => {
                 write!(
                     f,

@@ -93,7 +93,7 @@ async fn look(scene: &Rc<Scene>) -> Lacking {
     let mut lacking = Lacking { spare: scene.used().count().saturating_sub(REPLICAS), ..Lacking::default() };
     for site in scene.used() {
         // Its disk has lost something for good: what becomes of it is the others' to make good.
-        if site.is_rotten() {
+        if site.has_bit_rot() {
             continue;
         }
         look_at(scene, site, &mut lacking).await;

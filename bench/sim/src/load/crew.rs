@@ -95,7 +95,7 @@ impl Crew {
         heals: bool,
     ) -> usize {
         let left = Rc::new(Cell::new(0));
-        let heals = heals && !shared.lock().plan.has_damage();
+        let heals = heals && !shared.lock().plan.has_corruption();
         let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
         for producer in &self.producers {
             let mut at_work = producer.start(backend, shared, life);

@@ -138,6 +138,6 @@ impl Fetcher {
 }
 
 /// Whether a refusal says that acked data is damaged.
-pub(super) fn tells_damage(code: Code) -> bool {
+pub(super) fn reports_corruption(code: Code) -> bool {
     code == Code::Corrupt
 }

@@ -1,7 +1,7 @@
 //! Reads everything that a node has and hands it to the oracle: topics, partitions from end to end, positions. Asks
 //! again where a fault came between; where nothing answers, nothing is judged, and the caller is told.
 
-use super::{Place, fetcher::tells_damage, places};
+use super::{Place, fetcher::reports_corruption, places};
 use crate::face::{Answer, Asker};
 use crate::oracle::{Health, Known, Listed, Promise, Whole};
 use crate::payload::{Reading, open};
@@ -26,12 +26,12 @@ pub struct Unanswered {
     /// In words.
     pub why: String,
     /// The node says that it is damaged.
-    pub is_damaged: bool,
+    pub is_corrupt: bool,
 }
 
 impl Unanswered {
     fn new(why: String) -> Unanswered {
-        Unanswered { why, is_damaged: false }
+        Unanswered { why, is_corrupt: false }
     }
 }
 
@@ -39,7 +39,7 @@ fn unanswered<T>(what: &str, answer: &Answer<T>) -> Unanswered {
     match answer {
         Answer::Refused(error) => Unanswered {
             why: format!("{what}: {:?} {error}", error.code),
-            is_damaged: tells_damage(error.code),
+            is_corrupt: reports_corruption(error.code),
         },
         _ => Unanswered::new(format!("{what}: no answer within {WITHIN:?}")),
     }
@@ -96,7 +96,7 @@ pub(super) async fn partition(
                     let (start, end) = (whole.log_start, whole.high_watermark);
                     format!("{} has {start} to {end}: {:?}", place.key, whole.health)
                 });
-                no_damage_without_a_cause(shared, place, &whole);
+                check_corruption_has_cause(shared, place, &whole);
                 shared.lock().oracle.verified(place.key, &whole);
                 return None;
             }
@@ -108,9 +108,9 @@ pub(super) async fn partition(
 }
 
 /// Damage that nothing did is a loss under another name.
-fn no_damage_without_a_cause(shared: &Shared, place: &Place, whole: &Whole) {
-    let causes = [Fault::Rot, Fault::DiskErrors, Fault::Lies];
-    if let Health::Damaged(said) = &whole.health
+fn check_corruption_has_cause(shared: &Shared, place: &Place, whole: &Whole) {
+    let causes = [Fault::BitRot, Fault::DiskErrors, Fault::LyingDisk];
+    if let Health::Corrupt(said) = &whole.health
         && !causes.iter().any(|cause| shared.lock().plan.has(*cause))
     {
         let what = format!("{} is called damaged, and nothing has damaged it: {said}", place.key);
@@ -135,7 +135,7 @@ async fn read_whole(
         return Err(Unanswered::new(format!("{} is not described: {code:?}", place.key)));
     }
     let health = match described.state {
-        GroupState::Damaged => Health::Damaged(format!("from {:?} on", described.damaged_from)),
+        GroupState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
         _ => Health::Whole,
     };
     let (log_start, high_watermark) = (described.log_start.0, described.high_watermark.0);
@@ -159,8 +159,8 @@ async fn read_whole(
             Answer::Refused(error) if error.code == Code::OffsetOutOfRange && moved(&whole) => {
                 return Ok(None);
             }
-            Answer::Refused(error) if tells_damage(error.code) => {
-                whole.health = Health::Damaged(error.to_string());
+            Answer::Refused(error) if reports_corruption(error.code) => {
+                whole.health = Health::Corrupt(error.to_string());
                 break;
             }
             Answer::Refused(error) if is_final(&error) => {
@@ -171,7 +171,7 @@ async fn read_whole(
         }
     }
     let mut sim = shared.lock();
-    if whole.read_to >= high_watermark && !sim.plan.has(Fault::Clock) && !sim.plan.has_damage() {
+    if whole.read_to >= high_watermark && !sim.plan.has(Fault::Clock) && !sim.plan.has_corruption() {
         sim.oracle.retained(place.key, log_start, bytes, backend.now().0);
     }
     drop(sim);
@@ -236,7 +236,7 @@ pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
     let mut asker = Asker::new(backend, "healer");
     let until = backend.now().plus(crate::oracle::HEALS_WITHIN);
     for place in places(shared) {
-        if shared.lock().oracle.topics.part(place.key).damaged {
+        if shared.lock().oracle.topics.part(place.key).corrupt {
             continue;
         }
         let mut refused = Some("no answer".to_string());
@@ -246,10 +246,10 @@ pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
                 backend.sleep(Duration::from_millis(100)).await;
             }
         }
-        if refused.is_some() && shared.lock().plan.has_damage() {
+        if refused.is_some() && shared.lock().plan.has_corruption() {
             // Somebody may have met the damage only now.
             partition(&mut asker, backend, shared, &place, false).await;
-            if shared.lock().oracle.topics.part(place.key).damaged {
+            if shared.lock().oracle.topics.part(place.key).corrupt {
                 continue;
             }
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 pub(super) fn nothing_lost(part: &mut Part, whole: &Whole, findings: &mut Findings) {
     let key = part.key;
     let found: BTreeSet<u64> = whole.reading.records.iter().map(|seen| seen.offset).collect();
-    let excused_from = if whole.health.is_damaged() { whole.read_to } else { u64::MAX };
+    let excused_from = if whole.health.is_corrupt() { whole.read_to } else { u64::MAX };
     for (offset, placed) in part.placed.range(whole.log_start..whole.known.placed_to.max(whole.log_start)) {
         // What is acked from memory is read only when it is committed, a moment later. It may have been, since this
         // reading began.
@@ -30,7 +30,7 @@ pub(super) fn nothing_lost(part: &mut Part, whole: &Whole, findings: &mut Findin
     // Where it lies nobody knows; while nothing was ever removed it must have been met.
     if whole.log_start == 0
         && whole.known.quiet
-        && !whole.health.is_damaged()
+        && !whole.health.is_corrupt()
         && let Some(id) = part.somewhere.first()
     {
         findings.report(Promise::AckedIsThere, format!("{key} acked {id} and does not have it"));

@@ -15,7 +15,7 @@ pub(super) fn read(key: PartKey, high_watermark: u64, reading: &Reading, finding
 
 /// The high watermark of a whole partition.
 pub(super) fn watermark(part: &mut Part, whole: &Whole, findings: &mut Findings) {
-    if whole.high_watermark < whole.known.end && !whole.health.is_damaged() {
+    if whole.high_watermark < whole.known.end && !whole.health.is_corrupt() {
         let what = format!(
             "{} ends at {}, but everything below {} was acked durably or read",
             part.key, whole.high_watermark, whole.known.end

@@ -4,7 +4,7 @@
 mod acked;
 mod bounded;
 mod commit;
-mod damage;
+mod corruption;
 mod delivery;
 mod groups;
 mod healing;
@@ -18,7 +18,7 @@ mod topics;
 mod twice;
 
 pub use bounded::{Memory, Recovery};
-pub use damage::Health;
+pub use corruption::Health;
 pub use delivery::ReaderId;
 pub use groups::{CommitId, Credentials, Groups, Named};
 pub use healing::HEALS_WITHIN;
@@ -247,8 +247,8 @@ impl Oracle {
         order::of(key, &whole.reading.records, &self.ledger, &mut self.findings);
         let bounded = self.topics.run(key.topic).wish.bounded;
         let part = self.topics.part_mut(key);
-        offsets::log_start(part, bounded, whole.health.is_damaged(), whole.log_start, &mut self.findings);
-        damage::judge(part, whole, &mut self.findings);
+        offsets::log_start(part, bounded, whole.health.is_corrupt(), whole.log_start, &mut self.findings);
+        corruption::judge(part, whole, &mut self.findings);
         commit::watermark(part, whole, &mut self.findings);
         acked::nothing_lost(part, whole, &mut self.findings);
         // Over a disk that lies an offset may come to be another record's: then a reading has no history.

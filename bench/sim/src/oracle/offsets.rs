@@ -32,9 +32,9 @@ pub(super) fn dense(key: PartKey, wanted: u64, reading: &Reading, findings: &mut
 
 /// The log start never runs back, and nobody moves it but a trim or a topic's own bounds. A partition that says it is
 /// damaged may have lost the trim with the rest.
-pub(super) fn log_start(part: &Part, bounded: bool, damaged: bool, log_start: u64, findings: &mut Findings) {
+pub(super) fn log_start(part: &Part, bounded: bool, corrupt: bool, log_start: u64, findings: &mut Findings) {
     let key = part.key;
-    if log_start < part.log_start && !damaged {
+    if log_start < part.log_start && !corrupt {
         let what = format!("the log start of {key} ran back from {} to {log_start}", part.log_start);
         findings.report(Promise::LogStart, what);
     }
@@ -76,7 +76,7 @@ pub(super) fn retained(
 /// What a subscriber did not get, the log start has passed. Where a damaged partition's log start was nobody can tell.
 pub(super) fn no_gap_delivered(part: &mut Part, whole: &Whole, findings: &mut Findings) {
     for (from, to) in std::mem::take(&mut part.skipped) {
-        if to > whole.log_start && !whole.health.is_damaged() {
+        if to > whole.log_start && !whole.health.is_corrupt() {
             let what = format!(
                 "a subscriber of {} did not get {from} to {to}, and the log starts at {}",
                 part.key, whole.log_start

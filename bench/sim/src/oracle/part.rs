@@ -71,7 +71,7 @@ pub struct Part {
     /// Offsets that a subscriber did not get, half open: the log start must have passed them.
     pub skipped: Vec<(u64, u64)>,
     /// The node has said that it is damaged.
-    pub damaged: bool,
+    pub corrupt: bool,
 }
 
 impl Part {
@@ -86,7 +86,7 @@ impl Part {
             log_start: 0,
             trim_asked: 0,
             skipped: Vec::new(),
-            damaged: false,
+            corrupt: false,
         }
     }
 

@@ -30,8 +30,8 @@ pub const FIRES: [(Fault, &[&str]); 10] = [
         ],
     ),
     (Fault::Clock, &["wall_jump", "late_timer", "core_stall", "late_message"]),
-    (Fault::Rot, &["rot between lives"]),
-    (Fault::Lies, &["lost_write", "misdirected_write", "vanished_name", "bad_sectors", "rot"]),
+    (Fault::BitRot, &["rot between lives"]),
+    (Fault::LyingDisk, &["lost_write", "misdirected_write", "vanished_name", "bad_sectors", "rot"]),
 ];
 
 /// Each kind of lie is told so often in a seed at most.
@@ -66,7 +66,7 @@ fn slow(bad: u32, slow_on: Option<&str>) -> FileChance {
 fn disk(plan: &Plan, bad: u32, slow_on: Option<&str>) -> DiskFaults {
     let errors = plan.has(Fault::DiskErrors);
     let full = plan.has(Fault::FullDisk);
-    let lies = plan.has(Fault::Lies);
+    let lies = plan.has(Fault::LyingDisk);
     DiskFaults {
         shaped_crashes: plan.has(Fault::PowerLoss),
         // A life ends with the first failed write or flush; so few that most lives serve before that.
@@ -89,7 +89,11 @@ fn disk(plan: &Plan, bad: u32, slow_on: Option<&str>) -> DiskFaults {
         misdirected_write: when(lies, Rate::per_million(300 * bad).at_most(LIES_MAX)),
         bad_sectors: when(lies, Rate::per_million(500 * bad).at_most(LIES_MAX)),
         vanished_name: when(lies, Rate::per_million(15_000 * bad).at_most(LIES_MAX)),
-        rot: if lies { Pace::every(Duration::from_secs(5) / bad).at_most(LIES_MAX) } else { Pace::default() },
+        bit_rot: if lies {
+            Pace::every(Duration::from_secs(5) / bad).at_most(LIES_MAX)
+        } else {
+            Pace::default()
+        },
         ..DiskFaults::default()
     }
 }

@@ -174,7 +174,7 @@ fn judge(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, seen: &See
 
 /// Whether a node may give up: its disk failed it, or its directory is damaged and it says so.
 fn may_fail(plan: &Plan, life: &Life, error: &Error) -> bool {
-    match plan.has_damage() {
+    match plan.has_corruption() {
         true => matches!(error.code, Code::Corrupt | Code::LogFailed | Code::InvalidRequest),
         false => plan.may_fail() && !life.last,
     }
@@ -221,8 +221,8 @@ impl Conductor {
         // What was acked from memory is committed by then.
         backend.sleep(MEMORY_FLUSHED_WITHIN).await;
         self.verify(backend, false).await;
-        let damaged = self.shared.lock().plan.has_damage();
-        if self.life.last && !damaged && !self.shared.is_over() {
+        let corrupt = self.shared.lock().plan.has_corruption();
+        if self.life.last && !corrupt && !self.shared.is_over() {
             leftovers::are_deleted(backend, &self.shared).await;
         }
     }
@@ -268,12 +268,12 @@ impl Conductor {
     async fn verify(&self, backend: &MemBackend, settled: bool) {
         self.shared.say(backend.now().0, || "everything is being verified".to_string());
         let verified = verify::everything(backend, &self.shared, settled).await;
-        if let Err(verify::Unanswered { why, is_damaged }) = verified {
+        if let Err(verify::Unanswered { why, is_corrupt }) = verified {
             self.shared.count("verifications without an answer", 1);
             self.shared.say(backend.now().0, || format!("the verification got no answer: {why}"));
             // What a disk lies about may fail now and then; what has only rotted is served, or called damaged.
             let plan = self.shared.lock().plan.clone();
-            let is_excused = plan.has(Fault::Lies) || is_damaged && plan.has_damage();
+            let is_excused = plan.has(Fault::LyingDisk) || is_corrupt && plan.has_corruption();
             if self.must_answer() && !is_excused && self.seen.failed.get().is_none() {
                 self.shared.report(Promise::NodeServes, format!("a verification got no answer: {why}"));
             }

@@ -27,7 +27,7 @@ pub const DATA: &str = "/data";
 /// Acks from memory are flushed long before this, unless the disk is slow or timers are late.
 const MEMORY_FLUSHED_WITHIN: Duration = Duration::from_secs(2);
 /// Bytes that rot between two lives, at most.
-const ROT_BYTES_MAX: u64 = 4;
+const CORRUPT_BYTES_MAX: u64 = 4;
 /// Writes that a scratch goes over, at most.
 const SCRATCHED_WRITES_MAX: u64 = 16;
 
@@ -184,15 +184,15 @@ impl Course {
         let bound = reliable.then_some(MEMORY_FLUSHED_WITHIN.as_nanos() as u64);
         self.shared.lock().oracle.process_gone(crashed, end.at, bound);
         self.shared.lock().oracle.groups.process_gone(end.at.max(end.gone_at));
-        let rots = !crashed && self.plan.has(Fault::Rot);
+        let injects_bit_rot = !crashed && self.plan.has(Fault::BitRot);
         // Whoever does not come back because of damage, and says so, will not come back after the next start either.
-        self.refused = end.failed && !end.served && self.plan.has_damage();
+        self.refused = end.failed && !end.served && self.plan.has_corruption();
         self.shared.count("nodes that refused a damaged directory", u64::from(self.refused));
         if self.chance.one_in(1, 2) {
             self.check();
         }
-        if rots {
-            self.rot();
+        if injects_bit_rot {
+            self.inject_bit_rot();
         }
     }
 
@@ -202,18 +202,18 @@ impl Course {
         let seed = self.chance.next();
         match check(MemMachine::new(self.world.clone(), seed), DATA.into(), self.plan.limits()) {
             Ok(report) => {
-                let whole = report.damage.is_empty()
-                    && report.partitions.iter().all(|partition| partition.damaged.is_none());
+                let whole = report.corruption.is_empty()
+                    && report.partitions.iter().all(|partition| partition.corrupt.is_none());
                 self.shared.count("recovery: torn tails that check met", report.torn as u64);
-                if !whole && !self.plan.has_damage() {
+                if !whole && !self.plan.has_corruption() {
                     let what = format!(
                         "check finds damage where none was done: {:?}; partitions: {:?}",
-                        report.damage, report.partitions
+                        report.corruption, report.partitions
                     );
                     self.shared.report(Promise::DamageReported, what);
                 }
             }
-            Err(_) if !self.served || self.plan.has_damage() => {}
+            Err(_) if !self.served || self.plan.has_corruption() => {}
             Err(error) => {
                 let what = format!("check fails on a directory that served before: {error}");
                 self.shared.report(Promise::NodeServes, what);
@@ -222,22 +222,22 @@ impl Course {
     }
 
     /// Single bytes go bad on the device.
-    fn rot(&mut self) {
+    fn inject_bit_rot(&mut self) {
         if self.chance.one_in(1, 2) {
-            self.rot_new();
+            self.corrupt_recent_writes();
         }
         let files: Vec<_> = self.world.files().into_iter().filter(|(_, size)| *size > 0).collect();
-        for _ in 0..self.chance.between(1, ROT_BYTES_MAX) {
+        for _ in 0..self.chance.between(1, CORRUPT_BYTES_MAX) {
             let Some((path, size)) = self.chance.pick(&files).cloned() else { return };
             // The beginning of a file is more often in use than its end.
             let position = self.chance.skewed(1, size) - 1;
-            self.rot_at(&path, position);
+            self.flip_bit(&path, position);
         }
     }
 
     /// A scratch over what was written last, which the journal has alone: a byte in each of a few writes that follow each
     /// other in a file. The newest stays, or nothing would tell that they were there.
-    fn rot_new(&mut self) {
+    fn corrupt_recent_writes(&mut self) {
         let written = self.world.written();
         let Some((path, _)) = self.chance.pick(&written) else { return };
         let places: Vec<_> =
@@ -246,23 +246,23 @@ impl Course {
         let scratched = self.chance.skewed(1, SCRATCHED_WRITES_MAX) as usize;
         for place in places.into_iter().skip(newest).take(scratched) {
             let position = self.chance.between(place.start, place.end - 1);
-            self.rot_at(path, position);
+            self.flip_bit(path, position);
         }
     }
 
-    fn rot_at(&mut self, path: &Path, position: u64) {
+    fn flip_bit(&mut self, path: &Path, position: u64) {
         let mask = 1 << self.chance.below(8);
         if self.world.corrupt(path, position, mask).is_ok() {
             self.shared.count("fault: rot between lives", 1);
             self.shared.say(0, || format!("a byte of {} rots at {position}", path.display()));
             if path.extension().is_some_and(|kind| kind == "log") && self.chance.one_in(1, 2) {
-                self.rot_proof(&path.with_extension("idx"), position);
+                self.corrupt_index_entry(&path.with_extension("idx"), position);
             }
         }
     }
 
     /// What proves a segment's damaged chunk goes bad too: its entry in the index (FORMAT-segments.md).
-    fn rot_proof(&mut self, index: &Path, position: u64) {
+    fn corrupt_index_entry(&mut self, index: &Path, position: u64) {
         let entry = (1 << 12) + (position >> 16) * 64;
         let place = entry + self.chance.below(64);
         if self.world.corrupt(index, place, 1).is_ok() {

@@ -101,7 +101,7 @@ impl Content {
         let end = position + bytes.len() as u64;
         self.take_space(position, bytes.len() as u64);
         self.live_size = self.live_size.max(end);
-        self.cure(position, bytes.len());
+        self.clear_bad(position, bytes.len());
         if durable {
             self.commit_cut();
             self.durable_size = self.durable_size.max(end);
@@ -346,7 +346,7 @@ impl Content {
     }
 
     /// Makes sectors unreadable, durably, until they are written again.
-    pub(super) fn spoil(&mut self, sector: u64, sectors: u64) {
+    pub(super) fn mark_bad(&mut self, sector: u64, sectors: u64) {
         self.bad.extend(sector..sector + sectors);
     }
 
@@ -355,7 +355,7 @@ impl Content {
         !self.bad.is_empty() && self.bad.range(sectors(position, len)).next().is_some()
     }
 
-    fn cure(&mut self, position: u64, len: usize) {
+    fn clear_bad(&mut self, position: u64, len: usize) {
         if !self.bad.is_empty() {
             let range = sectors(position, len);
             self.bad.retain(|sector| !range.contains(sector));
@@ -370,7 +370,7 @@ impl Content {
     }
 
     /// Flips the bits of `mask` in one durable byte; what is not durable stays as it is.
-    pub(super) fn rot(&mut self, position: u64, mask: u8) {
+    pub(super) fn flip_durable_bits(&mut self, position: u64, mask: u8) {
         if let Some(page) = self.durable.get_mut(&(position / PAGE_BYTES as u64)) {
             Rc::make_mut(page)[(position % PAGE_BYTES as u64) as usize] ^= mask;
         }

@@ -14,7 +14,7 @@ const VERSIONS_MAX: usize = 8;
 /// How many sectors go bad at once at most.
 const BAD_SECTORS_MAX: u64 = 8;
 /// How many bits that rotted while nobody looked are seen to flip at one operation; the rest at the next.
-const ROT_AT_ONCE_MAX: u64 = 16;
+const BIT_FLIPS_PER_OP_MAX: u64 = 16;
 
 /// What an operation works on.
 #[derive(Clone, Copy, Debug)]
@@ -63,12 +63,12 @@ impl Disk {
 
     /// Does what time has brought: rot, and a change of the free space.
     pub(super) fn pass_time(&mut self) {
-        let (rot, squeeze) = {
+        let (bit_rot, squeeze) = {
             let faults = self.fate.faults();
-            (faults.disk.rot, faults.disk.squeeze)
+            (faults.disk.bit_rot, faults.disk.squeeze)
         };
-        for _ in 0..self.fate.times_due(Fault::Rot, rot, ROT_AT_ONCE_MAX) {
-            self.rot_somewhere();
+        for _ in 0..self.fate.times_due(Fault::BitRot, bit_rot, BIT_FLIPS_PER_OP_MAX) {
+            self.flip_random_bit();
         }
         if self.fate.is_due(Fault::Squeeze, squeeze) {
             self.turn_squeeze();
@@ -103,26 +103,26 @@ impl Disk {
     }
 
     /// Flips one bit of one durable sector of one file, if there is any that may be hit.
-    fn rot_somewhere(&mut self) {
-        let paths = self.fate.faults().disk.rot_paths.clone();
+    fn flip_random_bit(&mut self) {
+        let paths = self.fate.faults().disk.bit_rot_paths.clone();
         let mut files = self.tree.files();
         files
             .retain(|(path, inode)| is_among(path, &paths) && self.content(*inode).durable_page(0).is_some());
         if files.is_empty() {
             return;
         }
-        let (path, inode) = files.swap_remove(self.fate.below(Fault::Rot, files.len() as u64) as usize);
+        let (path, inode) = files.swap_remove(self.fate.below(Fault::BitRot, files.len() as u64) as usize);
         let pages = self.size(inode).div_ceil(BLOCK_BYTES as u64).max(1);
-        let page = self.fate.below(Fault::Rot, pages);
+        let page = self.fate.below(Fault::BitRot, pages);
         let Some(page) = self.content(inode).durable_page(page) else { return };
-        let position = page * BLOCK_BYTES as u64 + self.fate.below(Fault::Rot, BLOCK_BYTES as u64);
-        let mask = 1 << self.fate.below(Fault::Rot, 8);
-        if position >= self.size(inode) || !self.fate.may_damage(&path, position, 1) {
+        let position = page * BLOCK_BYTES as u64 + self.fate.below(Fault::BitRot, BLOCK_BYTES as u64);
+        let mask = 1 << self.fate.below(Fault::BitRot, 8);
+        if position >= self.size(inode) || !self.fate.may_corrupt(&path, position, 1) {
             return;
         }
-        self.content(inode).rot(position, mask);
-        self.fate.happened(Fault::Rot, position, || format!("{} at {position}", path.display()));
-        self.fate.damaged(Fault::Rot, path, position, 1);
+        self.content(inode).flip_durable_bits(position, mask);
+        self.fate.happened(Fault::BitRot, position, || format!("{} at {position}", path.display()));
+        self.fate.record_corruption(Fault::BitRot, path, position, 1);
     }
 
     /// Where a write lands. Only one within the file may go astray, so that sizes stay true.
@@ -133,12 +133,12 @@ impl Disk {
         }
         let target = Target::File(write.inode);
         if let Some(path) = self.meets(Fault::LostWrite, |disk| &disk.lost_write, target)
-            && self.fate.may_damage(&path, write.position, len)
+            && self.fate.may_corrupt(&path, write.position, len)
         {
             self.fate.happened(Fault::LostWrite, write.position, || {
                 format!("{} at {} + {len}", path.display(), write.position)
             });
-            self.fate.damaged(Fault::LostWrite, path, write.position, len);
+            self.fate.record_corruption(Fault::LostWrite, path, write.position, len);
             return Landing::Nowhere;
         }
         match self.meets(Fault::MisdirectedWrite, |disk| &disk.misdirected_write, target) {
@@ -153,8 +153,8 @@ impl Disk {
         let last_block = (self.size(inode) - len) / BLOCK_BYTES as u64;
         let position = self.fate.below(Fault::MisdirectedWrite, last_block + 1) * BLOCK_BYTES as u64;
         if (inode, position) == (write.inode, write.position)
-            || !self.fate.may_damage(&path, write.position, len)
-            || !self.fate.may_damage(&other_path, position, len)
+            || !self.fate.may_corrupt(&path, write.position, len)
+            || !self.fate.may_corrupt(&other_path, position, len)
         {
             return None;
         }
@@ -162,8 +162,8 @@ impl Disk {
             let (path, other_path) = (path.display(), other_path.display());
             format!("{path} at {} + {len} went to {other_path} at {position}", write.position)
         });
-        self.fate.damaged(Fault::MisdirectedWrite, path, write.position, len);
-        self.fate.damaged(Fault::MisdirectedWrite, other_path, position, len);
+        self.fate.record_corruption(Fault::MisdirectedWrite, path, write.position, len);
+        self.fate.record_corruption(Fault::MisdirectedWrite, other_path, position, len);
         Some(Landing::At(inode, position))
     }
 
@@ -191,7 +191,7 @@ impl Disk {
     pub(super) fn read_fails(&mut self, inode: Inode, position: u64, len: usize) -> bool {
         let target = Target::File(inode);
         if let Some(path) = self.meets(Fault::BadSectors, |disk| &disk.bad_sectors, target) {
-            self.spoil_under(inode, path, position, len);
+            self.mark_bad_under(inode, path, position, len);
         }
         if self.content(inode).is_bad(position, len) {
             self.fate.happened(Fault::BadSectorRead, position, || format!("at {position} + {len}"));
@@ -204,7 +204,7 @@ impl Disk {
         failed.is_some()
     }
 
-    fn spoil_under(&mut self, inode: Inode, path: PathBuf, position: u64, len: usize) {
+    fn mark_bad_under(&mut self, inode: Inode, path: PathBuf, position: u64, len: usize) {
         let held = self.size(inode).saturating_sub(position).min(len as u64) / SECTOR_BYTES as u64;
         if held == 0 {
             return;
@@ -213,12 +213,12 @@ impl Disk {
         let count = 1 + self.fate.below(Fault::BadSectors, BAD_SECTORS_MAX.min(held - first));
         let at = position + first * SECTOR_BYTES as u64;
         let bytes = count * SECTOR_BYTES as u64;
-        if !self.fate.may_damage(&path, at, bytes) {
+        if !self.fate.may_corrupt(&path, at, bytes) {
             return;
         }
-        self.content(inode).spoil(at / SECTOR_BYTES as u64, count);
+        self.content(inode).mark_bad(at / SECTOR_BYTES as u64, count);
         self.fate.happened(Fault::BadSectors, at, || format!("{} at {at} + {bytes}", path.display()));
-        self.fate.damaged(Fault::BadSectors, path, at, bytes);
+        self.fate.record_corruption(Fault::BadSectors, path, at, bytes);
     }
 
     /// Whether an open finds no descriptor.
@@ -261,11 +261,11 @@ impl Disk {
             let size = self.size(inode);
             if is_among(&path, &paths)
                 && self.fate.draws(Fault::VanishedName, chance)
-                && self.fate.may_damage(&path, 0, size)
+                && self.fate.may_corrupt(&path, 0, size)
             {
                 self.tree.lose(&path);
                 self.fate.happened(Fault::VanishedName, 0, || path.display().to_string());
-                self.fate.damaged(Fault::VanishedName, path, 0, size);
+                self.fate.record_corruption(Fault::VanishedName, path, 0, size);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Chance and its book: draws the faults of a simulated machine from the seed, each kind in a stream of its own,
 //! counts what it let happen and keeps the story. Does no harm itself: disk, network, clocks and cores do.
 
-use super::faults::{Chance, Damage, Faults, Pace};
+use super::faults::{Chance, Corruption, Faults, Pace};
 use super::rng::Rng;
 use super::story::Story;
 use super::trace::{Trace, What};
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub type FaultCounts = BTreeMap<&'static str, u64>;
 
 /// Says whether lasting harm may be done to `len` bytes of a file at a position.
-pub type DamageHook = Box<dyn FnMut(&Path, u64, u64) -> bool>;
+pub type CorruptionHook = Box<dyn FnMut(&Path, u64, u64) -> bool>;
 
 /// The shortest time of a heavy-tailed draw.
 const TAIL_FROM_NANOS: u64 = 1_000_000;
@@ -35,7 +35,7 @@ pub(super) enum Fault {
     VanishedName,
     MisdirectedWrite,
     LostWrite,
-    Rot,
+    BitRot,
     ReadError,
     BadSectors,
     BadSectorRead,
@@ -118,8 +118,8 @@ struct Lot {
 pub(super) struct Fate {
     faults: RefCell<Faults>,
     lots: RefCell<Vec<Lot>>,
-    damage: RefCell<Vec<Damage>>,
-    may_damage: RefCell<Option<DamageHook>>,
+    corruptions: RefCell<Vec<Corruption>>,
+    may_corrupt: RefCell<Option<CorruptionHook>>,
     trace: RefCell<Rc<Trace>>,
     /// One for all machines of a run.
     now: Rc<Cell<u64>>,
@@ -151,8 +151,8 @@ impl Fate {
         let fate = Fate {
             faults: RefCell::default(),
             lots: RefCell::new(lots),
-            damage: RefCell::default(),
-            may_damage: RefCell::default(),
+            corruptions: RefCell::default(),
+            may_corrupt: RefCell::default(),
             trace: RefCell::default(),
             now,
             since: Cell::new(0),
@@ -203,8 +203,8 @@ impl Fate {
         Rc::clone(&self.now)
     }
 
-    pub(super) fn set_damage_hook(&self, hook: Option<DamageHook>) {
-        *self.may_damage.borrow_mut() = hook;
+    pub(super) fn set_corruption_hook(&self, hook: Option<CorruptionHook>) {
+        *self.may_corrupt.borrow_mut() = hook;
     }
 
     /// Whether an operation meets this fault. Says nothing to anybody: see [`Fate::happened`].
@@ -302,17 +302,17 @@ impl Fate {
     }
 
     /// Whether the simulator lets these bytes be harmed for good.
-    pub(super) fn may_damage(&self, path: &Path, position: u64, len: u64) -> bool {
-        self.may_damage.borrow_mut().as_mut().is_none_or(|hook| hook(path, position, len))
+    pub(super) fn may_corrupt(&self, path: &Path, position: u64, len: u64) -> bool {
+        self.may_corrupt.borrow_mut().as_mut().is_none_or(|hook| hook(path, position, len))
     }
 
     /// Writes down lasting harm.
-    pub(super) fn damaged(&self, fault: Fault, path: PathBuf, position: u64, len: u64) {
-        self.damage.borrow_mut().push(Damage { fault: fault.name(), path, position, len });
+    pub(super) fn record_corruption(&self, fault: Fault, path: PathBuf, position: u64, len: u64) {
+        self.corruptions.borrow_mut().push(Corruption { fault: fault.name(), path, position, len });
     }
 
-    pub(super) fn damage(&self) -> Vec<Damage> {
-        self.damage.borrow().clone()
+    pub(super) fn corruptions(&self) -> Vec<Corruption> {
+        self.corruptions.borrow().clone()
     }
 
     pub(super) fn counts(&self) -> FaultCounts {

@@ -96,9 +96,9 @@ pub struct DiskFaults {
     /// A write is acknowledged and never happens. Lasting.
     pub lost_write: FileChance,
     /// Bits of durable sectors flip, one at a time. Lasting.
-    pub rot: Pace,
+    pub bit_rot: Pace,
     /// Rot hits only files whose path contains one of these; empty is every file.
-    pub rot_paths: Vec<String>,
+    pub bit_rot_paths: Vec<String>,
     /// A read fails with `EIO`; the next may succeed.
     pub read_error: FileChance,
     /// Up to 8 sectors under a read go bad: every read that touches them fails with `EIO` until they are written
@@ -197,7 +197,7 @@ pub struct CoreFaults {
 /// Lasting harm that a fault did to what is stored: whoever checks a run may excuse what was lost by this, and
 /// nothing else.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// Which fault did it, by its name in [`super::FaultCounts`].
     pub fault: &'static str,
     /// The file, by the name that it had at that time.

@@ -44,8 +44,10 @@ pub use channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 pub use cluster::{ClusterMachine, Link, MemCluster, MemProcess};
 pub use disk::DiskOp;
 pub use exec::Outcome;
-pub use fate::{DamageHook, FaultCounts};
-pub use faults::{Chance, ClockFaults, CoreFaults, Damage, DiskFaults, Faults, FileChance, NetFaults, Pace};
+pub use fate::{CorruptionHook, FaultCounts};
+pub use faults::{
+    Chance, ClockFaults, CoreFaults, Corruption, DiskFaults, Faults, FileChance, NetFaults, Pace,
+};
 pub use file::{MemBuf, MemFile};
 pub use machine::MemMachine;
 pub use process::Exit;

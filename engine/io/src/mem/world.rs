@@ -5,8 +5,8 @@ use super::clock::WallClock;
 use super::cluster::Place;
 use super::disk::{Disk, DiskOp};
 use super::exec::Outcome;
-use super::fate::{DamageHook, Fate, Fault, FaultCounts};
-use super::faults::{Damage, Faults};
+use super::fate::{CorruptionHook, Fate, Fault, FaultCounts};
+use super::faults::{Corruption, Faults};
 use super::net::Net;
 use super::process::ProcessId;
 use super::rng::Rng;
@@ -154,14 +154,14 @@ impl MemWorld {
 
     /// The lasting harm that faults have done to what is stored, in order. Harm that a test did itself, and what
     /// a power loss may forget, are not in it.
-    pub fn damage(&self) -> Vec<Damage> {
-        self.0.fate.damage()
+    pub fn corruptions(&self) -> Vec<Corruption> {
+        self.0.fate.corruptions()
     }
 
     /// Asks `hook` before each lasting harm (file, position, length; for a name that would vanish the whole
     /// file): when it says no, nothing happens. `None` lets everything happen.
-    pub fn set_damage_hook(&self, hook: Option<DamageHook>) {
-        self.0.fate.set_damage_hook(hook);
+    pub fn set_corruption_hook(&self, hook: Option<CorruptionHook>) {
+        self.0.fate.set_corruption_hook(hook);
     }
 
     /// Begins or ends to keep the story: the last 400 events as readable lines.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::file::{DATA_START, FileHeader};
 use super::parse::{self, Found, Place, Step};
 use super::plan::{Head, Stretch};
-use super::report::{Damage, FileInfo, FileSpan, ScanReport, ScanVisitor, ScannedFrame};
+use super::report::{FileInfo, FileSpan, JournalCorruption, ScanReport, ScanVisitor, ScannedFrame};
 use super::scan;
 use super::survey::Survey;
 
@@ -79,5 +79,5 @@ struct Nobody;
 impl ScanVisitor for Nobody {
     fn on_write(&mut self, _: Lsn, _: &[ScannedFrame]) {}
 
-    fn on_corruption(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &JournalCorruption) {}
 }

@@ -34,7 +34,8 @@ pub use frame::{Frame, FrameKind, frame_bytes};
 pub use image::fuzz_scan_file;
 pub use prewrite::{discard, format, format_all};
 pub use report::{
-    Damage, DamageOwners, FileInfo, FileSpan, FileState, ScanReport, ScanVisitor, ScannedFrame, Torn,
+    AffectedRaftGroups, FileInfo, FileSpan, FileState, JournalCorruption, ScanReport, ScanVisitor,
+    ScannedFrame, Torn,
 };
 pub use scan::scan;
 pub use spec::JournalSpec;

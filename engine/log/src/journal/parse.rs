@@ -39,7 +39,7 @@ pub(crate) struct Found {
     /// The frames of an intact write, without its directory.
     pub(crate) frames: Vec<FoundFrame>,
     /// The write's directory was damaged, though nothing else was.
-    pub(crate) directory_damaged: bool,
+    pub(crate) is_directory_corrupt: bool,
     /// Headers that survived in a broken block.
     pub(crate) remains: Vec<Remains>,
 }
@@ -106,7 +106,7 @@ fn frames(write: &[u8], place: Place, found: &mut Found) -> Option<()> {
         if header.kind() == FrameKind::Directory {
             // The walk came to the directory, so every frame before it is there and whole. A directory whose
             // own payload is damaged takes nothing from that.
-            found.directory_damaged = !owned;
+            found.is_directory_corrupt = !owned;
             let counted =
                 directory::decode(payload).is_some_and(|(_, count)| count as usize == found.frames.len());
             return (counted || !owned).then_some(());

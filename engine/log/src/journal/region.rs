@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use super::directory::Owner;
 use super::parse::Remains;
-use super::report::{Damage, DamageOwners, Torn};
+use super::report::{AffectedRaftGroups, JournalCorruption, Torn};
 
 /// A stretch that is not intact. Where it ends is known later.
 pub(crate) struct Region {
@@ -64,7 +64,7 @@ impl Region {
 
     /// The region up to `to` as damage: one piece for each write whose directory survived, and pieces of
     /// unknown owners between.
-    pub(crate) fn damage(&self, to: Lsn) -> Vec<Damage> {
+    pub(crate) fn corruption(&self, to: Lsn) -> Vec<JournalCorruption> {
         let mut pieces = Vec::new();
         let mut cursor = self.from;
         for (&start, traces) in self.writes.range(..to) {
@@ -74,22 +74,22 @@ impl Region {
                 continue;
             }
             pieces.extend(self.unknown(cursor, start));
-            pieces.push(self.piece(start, end, DamageOwners::Known(owners.clone())));
+            pieces.push(self.piece(start, end, AffectedRaftGroups::Known(owners.clone())));
             cursor = end;
         }
         pieces.extend(self.unknown(cursor, to));
         pieces
     }
 
-    fn unknown(&self, from: Lsn, to: Lsn) -> Option<Damage> {
-        (from < to).then(|| self.piece(from, to, DamageOwners::Unknown))
+    fn unknown(&self, from: Lsn, to: Lsn) -> Option<JournalCorruption> {
+        (from < to).then(|| self.piece(from, to, AffectedRaftGroups::Unknown))
     }
 
-    fn piece(&self, from: Lsn, to: Lsn, groups: DamageOwners) -> Damage {
+    fn piece(&self, from: Lsn, to: Lsn, groups: AffectedRaftGroups) -> JournalCorruption {
         let position = self.position_of(from);
         let affected = match &groups {
-            DamageOwners::Known(owners) => format!("{} groups lost frames in it", owners.len()),
-            DamageOwners::Unknown => "whose frames it held cannot be told".to_string(),
+            AffectedRaftGroups::Known(owners) => format!("{} groups lost frames in it", owners.len()),
+            AffectedRaftGroups::Unknown => "whose frames it held cannot be told".to_string(),
         };
         let location = match self.lost_file {
             Some(seq) => format!(
@@ -99,7 +99,7 @@ impl Region {
         };
         let what =
             format!("{location}: {} bytes, journal positions {from} to {to}; {affected}", to.0 - from.0);
-        Damage { file: self.file.clone(), position, from, to, what, owners: groups }
+        JournalCorruption { file: self.file.clone(), position, from, to, what, owners: groups }
     }
 
     fn position_of(&self, lsn: Lsn) -> u64 {
@@ -139,12 +139,12 @@ mod tests {
         add(1400, 1450, Some(24));
         add(1470, 1480, None);
         add(1500, 1700, Some(25));
-        let told = region.damage(Lsn(1600)).into_iter().map(|damage| {
-            let raft_group = match damage.owners {
-                DamageOwners::Known(owners) => Some(owners[0].raft_group.0),
-                DamageOwners::Unknown => None,
+        let told = region.corruption(Lsn(1600)).into_iter().map(|corruption| {
+            let raft_group = match corruption.owners {
+                AffectedRaftGroups::Known(owners) => Some(owners[0].raft_group.0),
+                AffectedRaftGroups::Unknown => None,
             };
-            (damage.from.0, damage.to.0, damage.position, raft_group)
+            (corruption.from.0, corruption.to.0, corruption.position, raft_group)
         });
         let expected = [
             (1000, 1300, 100, None),

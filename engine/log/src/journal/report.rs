@@ -21,7 +21,7 @@ pub trait ScanVisitor {
     fn on_write(&mut self, start: Lsn, frames: &[ScannedFrame]);
 
     /// Damage between the writes before and those to come.
-    fn on_corruption(&mut self, damage: &Damage);
+    fn on_corruption(&mut self, corruption: &JournalCorruption);
 
     /// Called after every write that was shown, for what must wait. An error ends the scan.
     fn after_write(&mut self) -> impl Future<Output = Result<()>> {
@@ -89,7 +89,7 @@ pub struct ScanReport {
     /// The write that a crash cut off, if one left traces. It was never acked and is dropped.
     pub torn: Option<Torn>,
     /// Acked data that is damaged, by position.
-    pub damage: Vec<Damage>,
+    pub corruption: Vec<JournalCorruption>,
     /// Intact writes.
     pub writes: u64,
     /// Frames in them, marks and directories left out.
@@ -97,7 +97,7 @@ pub struct ScanReport {
     /// Bytes of them, padding included.
     pub bytes: u64,
     /// Intact writes whose directory was damaged: nothing is lost.
-    pub directories_damaged: u64,
+    pub corrupt_directories: u64,
 }
 
 /// The write that a crash cut off.
@@ -115,7 +115,7 @@ pub struct Torn {
 
 /// A stretch of acked writes that cannot be read any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct JournalCorruption {
     /// The file.
     pub file: PathBuf,
     /// Where in the file it begins.
@@ -127,12 +127,12 @@ pub struct Damage {
     /// One sentence for a person.
     pub what: String,
     /// Who lost something.
-    pub owners: DamageOwners,
+    pub owners: AffectedRaftGroups,
 }
 
 /// Whose frames were in a damaged stretch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DamageOwners {
+pub enum AffectedRaftGroups {
     /// The write's directory survived: these groups, and nobody else.
     Known(Vec<Owner>),
     /// Every group of the shard that is not proven whole by what follows.

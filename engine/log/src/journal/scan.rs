@@ -190,7 +190,7 @@ fn free_info(slot: usize) -> FileInfo {
 /// The report of a finished survey.
 pub(crate) fn report(totals: Totals, mut files: Vec<FileInfo>) -> ScanReport {
     if let Some(newest) = files.iter_mut().rev().find(|info| info.state != FileState::Free) {
-        newest.only_marks &= totals.damage.iter().all(|damage| damage.to <= newest.span.first);
+        newest.only_marks &= totals.corruption.iter().all(|corruption| corruption.to <= newest.span.first);
         // Damage at the end of the newest file counts as written: what follows begins behind it.
         newest.span.end = newest.span.end.max(totals.end);
     }
@@ -199,10 +199,10 @@ pub(crate) fn report(totals: Totals, mut files: Vec<FileInfo>) -> ScanReport {
         durable: totals.durable,
         files,
         torn: totals.torn,
-        damage: totals.damage,
+        corruption: totals.corruption,
         writes: totals.writes,
         frames: totals.frames,
         bytes: totals.bytes,
-        directories_damaged: totals.directories_damaged,
+        corrupt_directories: totals.corrupt_directories,
     }
 }

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use super::frame::FrameKind;
 use super::parse::Found;
 use super::region::Region;
-use super::report::{Damage, FileSpan, ScanVisitor, ScannedFrame, Torn};
+use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, Torn};
 use crate::ways;
 
 /// The conclusions so far.
@@ -36,11 +36,11 @@ pub(crate) struct Totals {
     pub(crate) end: Lsn,
     pub(crate) durable: Lsn,
     pub(crate) torn: Option<Torn>,
-    pub(crate) damage: Vec<Damage>,
+    pub(crate) corruption: Vec<JournalCorruption>,
     pub(crate) writes: u64,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
-    pub(crate) directories_damaged: u64,
+    pub(crate) corrupt_directories: u64,
 }
 
 impl<'v, V: ScanVisitor> Survey<'v, V> {
@@ -82,9 +82,9 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
         self.totals.writes += 1;
         self.totals.frames += self.frames_scratch.len() as u64;
         self.totals.bytes += write.len() as u64;
-        if found.directory_damaged {
-            ways::take(ways::DIRECTORY_DAMAGED);
-            self.totals.directories_damaged += 1;
+        if found.is_directory_corrupt {
+            ways::take(ways::DIRECTORY_CORRUPT);
+            self.totals.corrupt_directories += 1;
         }
         if !self.frames_scratch.is_empty() {
             self.visitor.on_write(start, &self.frames_scratch);
@@ -134,7 +134,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
             if self.totals.torn.is_some() {
                 ways::take(ways::TORN_TAIL);
             }
-            self.report(region.damage(durable));
+            self.report(region.corruption(durable));
         }
         self.totals.end = self.totals.end.max(durable);
         self.totals
@@ -146,14 +146,14 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
 
     fn settle(&mut self, to: Lsn) {
         if let Some(region) = self.region.take() {
-            self.report(region.damage(to));
+            self.report(region.corruption(to));
         }
     }
 
-    fn report(&mut self, pieces: Vec<Damage>) {
-        for damage in pieces {
-            self.visitor.on_corruption(&damage);
-            self.totals.damage.push(damage);
+    fn report(&mut self, pieces: Vec<JournalCorruption>) {
+        for corruption in pieces {
+            self.visitor.on_corruption(&corruption);
+            self.totals.corruption.push(corruption);
         }
     }
 }

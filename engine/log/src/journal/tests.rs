@@ -1,7 +1,7 @@
 //! Tests of the journal as a whole, on a simulated machine with a small ring: everything wraps around soon.
 
+mod corruption;
 mod crash;
-mod damage;
 mod order;
 mod reading;
 mod ring;
@@ -88,7 +88,7 @@ struct Seen {
     /// Numbers of the live files.
     files: Vec<u64>,
     writes: Vec<(Lsn, Vec<ScannedFrame>)>,
-    lost: Vec<Damage>,
+    lost: Vec<JournalCorruption>,
 }
 
 impl ScanVisitor for Seen {
@@ -102,8 +102,8 @@ impl ScanVisitor for Seen {
         self.writes.push((start, frames.to_vec()));
     }
 
-    fn on_corruption(&mut self, damage: &Damage) {
-        self.lost.push(damage.clone());
+    fn on_corruption(&mut self, corruption: &JournalCorruption) {
+        self.lost.push(corruption.clone());
     }
 }
 
@@ -129,7 +129,7 @@ fn scanned(spec: &JournalSpec, images: &[Bytes]) -> (Seen, ScanReport) {
         infos.push(scan_image(spec.file_path(slot), &image.into(), stretch, &mut survey));
     }
     let report = scan::report(survey.finish(), infos);
-    assert_eq!(report.damage, seen.lost, "the visitor saw all the damage");
+    assert_eq!(report.corruption, seen.lost, "the visitor saw all the damage");
     (seen, report)
 }
 

@@ -4,7 +4,7 @@
 use super::Replay;
 use super::references::{Found, References};
 use crate::frames;
-use crate::journal::{Damage, FileSpan, Frame, FrameKind, ScanVisitor, ScannedFrame};
+use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_state::RaftGroupState;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, SegmentsState};
 use crate::shard_log::{ShardLogSpec, join_parts};
@@ -86,7 +86,7 @@ impl<R: Replay> ScanVisitor for Survey<'_, R> {
         }
     }
 
-    fn on_corruption(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &JournalCorruption) {}
 
     async fn after_write(&mut self) -> Result<()> {
         self.refused.take().map_or(Ok(()), Err)

@@ -3,8 +3,8 @@
 use super::Replay;
 use super::replayer::Replayer;
 use super::replaying::Replaying;
-use crate::journal::{Damage, DamageOwners, FrameKind, Owner};
-use crate::raft_group_state::Damaged;
+use crate::journal::{AffectedRaftGroups, FrameKind, JournalCorruption, Owner};
+use crate::raft_group_state::CorruptRange;
 use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::RaftGroupId;
@@ -14,17 +14,17 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     /// Holds the scan's damage against what was put back: a group is whole when its checkpoint lies behind the
     /// damage, or entries and hard state behind it follow on without a gap. Where others vote, entries prove nothing of what
     /// was before them: the damage may have replaced what is there.
-    pub(super) fn judge(&mut self, damage: &[Damage]) {
+    pub(super) fn judge(&mut self, corruption: &[JournalCorruption]) {
         let mut lost_tails = BTreeSet::new();
-        for one in damage {
+        for one in corruption {
             match &one.owners {
-                DamageOwners::Known(owners) => {
+                AffectedRaftGroups::Known(owners) => {
                     ways::take(ways::OWNERS_KNOWN);
                     for owner in owners {
                         self.judge_known(one, owner, &mut lost_tails);
                     }
                 }
-                DamageOwners::Unknown => {
+                AffectedRaftGroups::Unknown => {
                     ways::take(ways::OWNERS_UNKNOWN);
                     self.traces.lost_unknown();
                     for (id, raft_group) in &self.raft_groups {
@@ -42,38 +42,43 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             .for_each(|raft_group| raft_group.log.note_lost_tail());
     }
 
-    fn judge_known(&mut self, damage: &Damage, owner: &Owner, lost_tails: &mut BTreeSet<RaftGroupId>) {
+    fn judge_known(
+        &mut self,
+        corruption: &JournalCorruption,
+        owner: &Owner,
+        lost_tails: &mut BTreeSet<RaftGroupId>,
+    ) {
         let (id, had) = (owner.raft_group, |kind: FrameKind| owner.kinds & kind.bit() != 0);
         let Some(raft_group) = self.raft_groups.get(&id) else {
             ways::take(ways::STATE_LOST);
-            tracing::error!(group = id.0, what = damage.what, "the whole state of a group is lost");
-            self.traces.damaged(id);
+            tracing::error!(group = id.0, what = corruption.what, "the whole state of a group is lost");
+            self.traces.note_corruption(id);
             return;
         };
         let vote_lost = had(FrameKind::HardState)
-            && raft_group.hard_state_proven < damage.from
-            && raft_group.base < damage.from;
+            && raft_group.hard_state_proven < corruption.from
+            && raft_group.base < corruption.from;
         let entries_lost = match raft_group.is_alone {
             true => raft_group.last_index() < owner.last_index,
             false => owner.last_index > 0,
         };
-        if raft_group.base < damage.to && (entries_lost || vote_lost || had(FrameKind::Reset)) {
+        if raft_group.base < corruption.to && (entries_lost || vote_lost || had(FrameKind::Reset)) {
             if vote_lost {
                 ways::take(ways::VOTE_LOST);
             }
-            Self::suspect(id, raft_group, damage);
+            Self::suspect(id, raft_group, corruption);
             lost_tails.extend(entries_lost.then_some(id));
         } else {
-            ways::take(ways::DAMAGE_OUTLIVED);
+            ways::take(ways::CORRUPTION_SUPERSEDED);
         }
     }
 
-    fn suspect(id: RaftGroupId, raft_group: &Replaying<B>, damage: &Damage) {
-        if raft_group.log.damaged().is_none() {
+    fn suspect(id: RaftGroupId, raft_group: &Replaying<B>, corruption: &JournalCorruption) {
+        if raft_group.log.corrupt_range().is_none() {
             let from = raft_group.log.high_watermark();
-            raft_group.log.set_damaged(Some(Damaged { from, to: from }));
+            raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
         }
-        tracing::error!(group = id.0, file = %damage.file.display(), position = damage.position, what = damage.what,
+        tracing::error!(group = id.0, file = %corruption.file.display(), position = corruption.position, what = corruption.what,
             "acked data may be lost: the partition is read-only up to it");
     }
 }

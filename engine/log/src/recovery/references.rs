@@ -5,9 +5,9 @@
 use super::Replay;
 use super::replayer::Replayer;
 use crate::journal::{Frame, FrameKind, ScannedFrame};
-use crate::raft_group_state::Damaged;
+use crate::raft_group_state::CorruptRange;
 use crate::reference::{Reference, Spot};
-use crate::segment::SegmentDamage;
+use crate::segment::SegmentCorruption;
 use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
@@ -53,7 +53,7 @@ fn decode(frame: &Frame) -> Result<Reference> {
 /// A reference whose batch is not there.
 pub(super) struct Unread {
     pub(super) index: u64,
-    pub(super) damage: SegmentDamage,
+    pub(super) corruption: SegmentCorruption,
 }
 
 impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
@@ -70,7 +70,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
                     ways::take(ways::READ_BACK);
                     (frame.kind, frame.payload) = (FrameKind::Batch, batch);
                 }
-                Err(damage) => self.unread = Some(Unread { index: frame.index, damage }),
+                Err(corruption) => self.unread = Some(Unread { index: frame.index, corruption }),
             }
         }
         self.frame(lsn, &frame)
@@ -86,7 +86,7 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
             let log = &self.raft_groups[&frame.raft_group].log;
             let (from, mut point) = (log.high_watermark(), log.state().start.clone());
             let to = Offset(frame.base_offset).plus(u64::from(frame.last_offset_delta) + 1);
-            log.note_gap(Damaged { from, to: to.max(from) });
+            log.note_gap(CorruptRange { from, to: to.max(from) });
             point.index.0 = frame.index;
             log.set_point(&point);
         }
@@ -99,16 +99,16 @@ impl<B: IoBackend, R: Replay> Replayer<'_, B, R> {
     }
 
     /// Groups that lack a batch in the end are damaged. Nothing is logged: those of deleted topics do.
-    pub(super) fn judge_unread(&mut self) -> BTreeMap<RaftGroupId, SegmentDamage> {
-        let mut damages = BTreeMap::new();
+    pub(super) fn judge_unread(&mut self) -> BTreeMap<RaftGroupId, SegmentCorruption> {
+        let mut corruptions = BTreeMap::new();
         for (&id, raft_group) in &mut self.raft_groups {
-            let Some(Unread { damage, .. }) = raft_group.unread.take() else { continue };
-            if raft_group.log.damaged().is_none() {
+            let Some(Unread { corruption, .. }) = raft_group.unread.take() else { continue };
+            if raft_group.log.corrupt_range().is_none() {
                 let from = raft_group.log.high_watermark();
-                raft_group.log.set_damaged(Some(Damaged { from, to: from }));
+                raft_group.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
             }
-            damages.insert(id, damage);
+            corruptions.insert(id, corruption);
         }
-        damages
+        corruptions
     }
 }

@@ -6,9 +6,9 @@ use super::references::Unread;
 use super::replaying::Replaying;
 use super::{Replay, Traces};
 use crate::frames;
-use crate::journal::{Damage, FileSpan, Frame, FrameKind, ScanVisitor, ScannedFrame};
+use crate::journal::{FileSpan, Frame, FrameKind, JournalCorruption, ScanVisitor, ScannedFrame};
 use crate::raft_group_log::RaftGroupLog;
-use crate::raft_group_state::{Damaged, RaftGroupState};
+use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::segment::OpenFiles;
 use crate::shard_log::{RollLimits, ShardLogSpec};
 use crate::ways;
@@ -54,7 +54,7 @@ impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
         }
     }
 
-    fn on_corruption(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &JournalCorruption) {}
 
     async fn after_write(&mut self) -> Result<()> {
         if let Some(error) = self.error.take() {
@@ -215,7 +215,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         let raft_group = self.raft_groups.get_mut(&frame.raft_group).expect("the caller has found it");
         let from = raft_group.log.high_watermark();
         let to = if frame.kind.has_offsets() { Offset(frame.base_offset) } else { from };
-        raft_group.log.note_gap(Damaged { from, to: to.max(from) });
+        raft_group.log.note_gap(CorruptRange { from, to: to.max(from) });
         let mut point = raft_group.log.state().start.clone();
         point.index.0 = frame.index - 1;
         raft_group.log.set_point(&point);

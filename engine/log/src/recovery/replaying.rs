@@ -4,7 +4,7 @@ use super::references::Unread;
 use super::trail::Trail;
 use super::{RecoveredRaftGroup, Replay};
 use crate::raft_group_log::RaftGroupLog;
-use crate::raft_group_state::{Damaged, RaftGroupState};
+use crate::raft_group_state::{CorruptRange, RaftGroupState};
 use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
@@ -91,7 +91,7 @@ impl<B: IoBackend> Replaying<B> {
             return true;
         }
         ways::take(ways::GAP);
-        self.log.note_gap(Damaged { from: end, to: first.max(end) });
+        self.log.note_gap(CorruptRange { from: end, to: first.max(end) });
         let fits = first >= end;
         point.index.0 = entry.index.0 - u64::from(fits);
         self.log.set_point(&point);
@@ -137,11 +137,11 @@ impl<B: IoBackend> Replaying<B> {
 
     /// A disk that loses writes and says nothing leaves a log that contradicts itself: it is damaged, and never guessed.
     pub(super) fn cross_examine(&self, id: RaftGroupId) {
-        if self.log.damaged().is_none()
+        if self.log.corrupt_range().is_none()
             && let Err(what) = self.check()
         {
             let from = self.log.high_watermark();
-            self.log.set_damaged(Some(Damaged { from, to: from }));
+            self.log.set_corrupt_range(Some(CorruptRange { from, to: from }));
             tracing::error!(group = id.0, %what, "acked data may be lost: the partition is read-only");
         }
     }
@@ -163,7 +163,7 @@ impl<B: IoBackend> Replaying<B> {
     }
 
     pub(super) fn finish(self) -> RecoveredRaftGroup<B> {
-        let restored = self.log.damaged().is_none().then(|| self.restored());
+        let restored = self.log.corrupt_range().is_none().then(|| self.restored());
         self.log.set_replayed(self.trail.into_entries());
         RecoveredRaftGroup { log: self.log, restored }
     }

@@ -8,7 +8,7 @@ mod outcome;
 mod voters;
 
 use super::*;
-use crate::raft_group_state::Damaged;
+use crate::raft_group_state::CorruptRange;
 use crate::segment::ReadBudget;
 use crate::shard_log::{LogEvents, RollLimits};
 use crate::superblock::{FORMAT_VERSION, Superblock};
@@ -160,7 +160,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
         // Ten are applied when the rot is noted, five more are acked, and nothing says that these are committed.
         recovered.log.write(&log, 1, &write(0..10, 11));
         (0..10).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
-        assert!(log.note_rot(Offset(4)) && !log.note_rot(Offset(6)), "only the lowest is news");
+        assert!(log.note_corruption(Offset(4)) && !log.note_corruption(Offset(6)), "only the lowest is news");
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
         recovered.log.write(&log, 2, &write(10..15, 11));
         recovered.log.close();
@@ -172,7 +172,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
             let raft_group = &recovered.raft_groups[0];
             assert!(raft_group.restored.is_none(), "it neither leads nor votes");
             let log = raft_group.log.clone();
-            assert_eq!(log.damaged(), Some(Damaged { from: Offset(4), to: Offset(4) }));
+            assert_eq!(log.corrupt_range(), Some(CorruptRange { from: Offset(4), to: Offset(4) }));
             assert_eq!(log.high_watermark(), Offset(15));
             let segments = log.segments().expect("a partition");
             let budget = ReadBudget::new(1 << 20, 1 << 17);
@@ -296,7 +296,7 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
             .find(|raft_group| raft_group.log.raft_group() == RAFT_GROUP)
             .expect("it is there now");
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(0), to: Offset(10) }));
+        assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(0), to: Offset(10) }));
         raft_group.log.accept_loss();
         assert_eq!(raft_group.log.high_watermark(), Offset(10));
         recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
@@ -310,7 +310,7 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
             .iter()
             .find(|raft_group| raft_group.log.raft_group() == RAFT_GROUP)
             .expect("it is there");
-        assert!(raft_group.restored.is_some() && raft_group.log.damaged().is_none());
+        assert!(raft_group.restored.is_some() && raft_group.log.corrupt_range().is_none());
         assert_eq!(raft_group.log.high_watermark(), Offset(10), "it goes on behind what was lost");
         recovered.log.close();
         writer.await.expect("sound");
@@ -336,7 +336,7 @@ fn a_log_that_contradicts_itself_is_damaged_and_goes_on_when_its_loss_is_accepte
         let (recovered, writer) = opened(&backend).await;
         let raft_group = &recovered.raft_groups[0];
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(2), to: Offset(2) }));
+        assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(2), to: Offset(2) }));
         raft_group.log.accept_loss();
         recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
         recovered.log.close();
@@ -418,7 +418,7 @@ fn a_second_history_of_the_same_offsets_is_damage_and_the_first_one_counts() {
         let (recovered, writer) = opened(&backend).await;
         let raft_group = &recovered.raft_groups[0];
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(5), to: Offset(5) }));
+        assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(5), to: Offset(5) }));
         recovered.log.close();
         writer.await.expect("sound");
     });

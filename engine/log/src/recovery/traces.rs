@@ -60,7 +60,7 @@ impl Traces {
     }
 
     /// A group of which only damage tells.
-    pub(super) fn damaged(&mut self, raft_group: RaftGroupId) {
+    pub(super) fn note_corruption(&mut self, raft_group: RaftGroupId) {
         self.headless.entry(raft_group).or_default();
     }
 
@@ -140,7 +140,7 @@ mod tests {
         traces.frame(&batch(20, 6, 90));
         let lost = Lost { end: Offset(105), index_max: Index(7), term_max: Term(3) };
         assert_eq!(traces.lost(RaftGroupId(20), ReplicaId(40), false), Some(lost));
-        traces.damaged(RaftGroupId(30));
+        traces.note_corruption(RaftGroupId(30));
         assert_eq!(traces.lost(RaftGroupId(30), ReplicaId(40), false), Some(Lost::default()));
         assert_eq!(traces.lost(RaftGroupId(29), ReplicaId(40), false), None, "nothing tells of it");
     }

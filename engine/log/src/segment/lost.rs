@@ -49,7 +49,7 @@ impl LostRanges {
     }
 
     /// What of a range is not given up yet, from its first such offset to its last; none when all of it is.
-    pub(crate) fn news_of(&self, from: u64, to: u64) -> Option<(u64, u64)> {
+    pub(crate) fn newly_lost(&self, from: u64, to: u64) -> Option<(u64, u64)> {
         let from = self.skip(from);
         let last = to.checked_sub(1).and_then(|last| self.at_or_behind(last).filter(|range| range.0 <= last));
         let to = last.map_or(to, |range| range.0);
@@ -96,10 +96,10 @@ mod tests {
             prop_assert_eq!(lost.skip(from), (from..).find(|offset| !set.contains(offset)).expect("endless"));
             let next = lost.next_from(lost.skip(from));
             prop_assert_eq!(next, set.range(lost.skip(from)..).next().copied());
-            let mut news = (from..from + len).filter(|offset| !set.contains(offset));
-            let first = news.next();
-            let expected = first.map(|first| (first, news.next_back().unwrap_or(first) + 1));
-            prop_assert_eq!(lost.news_of(from, from + len), expected);
+            let mut newly_lost = (from..from + len).filter(|offset| !set.contains(offset));
+            let first = newly_lost.next();
+            let expected = first.map(|first| (first, newly_lost.next_back().unwrap_or(first) + 1));
+            prop_assert_eq!(lost.newly_lost(from, from + len), expected);
             lost.forget_below(floor);
             prop_assert!(lost.ranges().iter().all(|range| range.1 > floor));
             prop_assert!(set.range(floor..).all(|&offset| lost.skip(offset) > offset));

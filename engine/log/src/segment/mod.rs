@@ -58,4 +58,4 @@ pub(crate) use run::Run;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
 pub use spread::SpreadDone;
 pub use state::{SegmentsState, fuzz_state};
-pub use verify::{Rot, SegmentDamage, Visitor};
+pub use verify::{CorruptSegment, SegmentCorruption, Visitor};

@@ -52,7 +52,7 @@ impl<B: IoBackend> Segments<B> {
         sink: &mut impl AsyncFnMut(&mut Vec<Bytes>) -> bool,
     ) -> Result<()> {
         self.check_range(from)?;
-        let mut mended = false;
+        let mut index_rebuilt = false;
         loop {
             let mut runs = Vec::new();
             if self.cached(from, end, bytes_max, &mut runs) {
@@ -65,10 +65,10 @@ impl<B: IoBackend> Segments<B> {
             let view = self.view_at(from.0).expect("what is not in memory is in a segment");
             let fault = match self.read_view(backend, budget, &view, from..end, bytes_max, sink).await {
                 Ok(()) => return Ok(()),
-                Err(fault) if mended => fault,
-                Err(fault) => match self.mend(backend, budget, &view, fault).await {
+                Err(fault) if index_rebuilt => fault,
+                Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
                     Ok(()) => {
-                        mended = true;
+                        index_rebuilt = true;
                         continue;
                     }
                     Err(fault) => fault,
@@ -83,7 +83,7 @@ impl<B: IoBackend> Segments<B> {
     /// Remembers that a segment is to be looked at as a whole, unless it was the machine that could not read.
     pub(super) fn suspect(&self, view: &View, fault: Fault) -> Error {
         let inner = &mut *self.inner_mut();
-        if fault.lack.is_none() && !inner.rotten.contains_key(&view.base_offset()) {
+        if fault.lack.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
             inner.suspects.insert(view.base_offset());
         }
         fault.into()

@@ -32,7 +32,7 @@ impl Repaired {
 impl<B: IoBackend> Segments<B> {
     /// After a read has failed on a segment's index: makes it anew when all batches are intact, so that the read
     /// can be tried again. An active segment is sealed for it. Else gives back what is wrong.
-    pub(super) async fn mend(
+    pub(super) async fn rebuild_index_after_fault(
         &self,
         backend: &B,
         budget: &ReadBudget,
@@ -46,11 +46,11 @@ impl<B: IoBackend> Segments<B> {
         }
         let _turn = self.turn.enter(1).await;
         let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
-        let (findings, patch) = self.walked(backend, budget, view).await;
-        if let Some(damage) = findings.damages.iter().find(|damage| !damage.in_index) {
-            return Err(Fault::new(&damage.file, damage.position, &damage.what));
+        let (findings, patch) = self.scan_segment(backend, budget, view).await;
+        if let Some(corruption) = findings.corruptions.iter().find(|corruption| !corruption.in_index) {
+            return Err(Fault::new(&corruption.file, corruption.position, &corruption.what));
         }
-        if findings.damages.is_empty() {
+        if findings.corruptions.is_empty() {
             // Somebody else has mended it meanwhile.
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl<B: IoBackend> Segments<B> {
         }
         tracing::warn!(path = %path.display(), what = fault.what, "the index is made anew from the batches");
         let failed = |error: Error| Fault::new(&path, fault.position, error.message);
-        self.make_index(backend, budget, base_offset).await.map_err(failed)
+        self.rebuild_index(backend, budget, base_offset).await.map_err(failed)
     }
 
     /// Makes the indexes anew that are damaged and gives up the records that are: the offsets that
@@ -104,32 +104,37 @@ impl<B: IoBackend> Segments<B> {
         repaired: &mut Repaired,
     ) -> Result<()> {
         let (base_offset, is_active) = (view.base_offset(), !view.is_sealed());
-        let (mut findings, _) = self.walked(backend, budget, view).await;
+        let (mut findings, _) = self.scan_segment(backend, budget, view).await;
         let is_too_much = findings.lost.iter().any(|&(_, to)| to > kept_from);
-        if findings.damages.is_empty() || is_too_much || !self.may_write() {
+        if findings.corruptions.is_empty() || is_too_much || !self.may_write() {
             return Ok(());
         }
         if findings.in_index() || is_active {
-            self.make_index(backend, budget, base_offset).await?;
+            self.rebuild_index(backend, budget, base_offset).await?;
             repaired.indexes.extend(findings.in_index().then(|| self.path(base_offset, FileKind::Index)));
             let view = self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
-            findings = self.walked(backend, budget, view).await.0;
+            findings = self.scan_segment(backend, budget, view).await.0;
         }
         for (from, to) in findings.lost {
-            self.inner_mut().give_up(from, to);
+            self.inner_mut().accept_loss(from, to);
             repaired.lost.push((Offset(from), Offset(to)));
         }
         Ok(())
     }
 
     /// Writes a segment's index from its intact entries and its batches; an active one is sealed first.
-    pub(super) async fn make_index(&self, backend: &B, budget: &ReadBudget, base_offset: u64) -> Result<()> {
+    pub(super) async fn rebuild_index(
+        &self,
+        backend: &B,
+        budget: &ReadBudget,
+        base_offset: u64,
+    ) -> Result<()> {
         let find = || self.view_of(base_offset).expect("nothing is trimmed while the turn is taken");
         if !find().is_sealed() {
             self.seal_active(backend).await?;
         }
         let view = find();
-        let (findings, patch) = self.walked(backend, budget, view.clone()).await;
+        let (findings, patch) = self.scan_segment(backend, budget, view.clone()).await;
         let View::Sealed(segment) = view else { unreachable!("it was sealed") };
         if !findings.in_index() {
             return Ok(());
@@ -139,7 +144,12 @@ impl<B: IoBackend> Segments<B> {
             .map_err(|fault| Error::new(Code::LogFailed, format!("{}: {}", fault.file.display(), fault.what)))
     }
 
-    pub(super) async fn walked(&self, backend: &B, budget: &ReadBudget, view: View) -> (Findings, Patch) {
+    pub(super) async fn scan_segment(
+        &self,
+        backend: &B,
+        budget: &ReadBudget,
+        view: View,
+    ) -> (Findings, Patch) {
         let mut findings = Findings::default();
         let patch = Walk::new(self, backend, budget, view, &mut findings).run().await;
         (findings, patch)

@@ -3,7 +3,7 @@
 
 use super::files::{FileKind, write_failed};
 use super::segments::Segments;
-use super::verify::Rot;
+use super::verify::CorruptSegment;
 use super::view::View;
 use super::{BatchRef, ReadBudget};
 use crate::stubborn;
@@ -15,7 +15,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// What of a segment is to be written again: from one intact place to the next, in offsets and bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct RewriteRange {
     next_offset: u64,
     end_offset: u64,
     position: u64,
@@ -24,13 +24,13 @@ pub(super) struct Stretch {
 
 impl<B: IoBackend> Segments<B> {
     /// Notes that a segment is to be written again where it is damaged.
-    pub fn note_rotten(&self, rot: &Rot) {
-        self.inner_mut().rotten.entry(rot.segment.0).or_insert(None);
+    pub fn mark_for_rewrite(&self, corrupt_segment: &CorruptSegment) {
+        self.inner_mut().rewrites.entry(corrupt_segment.segment.0).or_insert(None);
     }
 
     /// Whether a segment waits for that.
-    pub fn is_rotten(&self) -> bool {
-        !self.inner().rotten.is_empty()
+    pub fn needs_rewrite(&self) -> bool {
+        !self.inner().rewrites.is_empty()
     }
 
     /// The records that come next with [`Segments::rewrite`], up to the exclusive end of the damage; none when everything from
@@ -38,7 +38,7 @@ impl<B: IoBackend> Segments<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn rotten(
+    pub async fn next_rewrite_range(
         &self,
         backend: &B,
         budget: &ReadBudget,
@@ -48,29 +48,29 @@ impl<B: IoBackend> Segments<B> {
             let _turn = self.turn.enter(1).await;
             self.check_failed()?;
             let first =
-                self.inner().rotten.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
+                self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
             let Some((base_offset, known)) = first else { return Ok(None) };
             let found = match known {
-                None => self.damaged_stretch(backend, budget, base_offset, log_start).await?,
+                None => self.first_corrupt_range(backend, budget, base_offset, log_start).await?,
                 known => known,
             };
-            let rotten = &mut self.inner_mut().rotten;
-            if let Some(Stretch { next_offset, end_offset, .. }) = found {
-                rotten.insert(base_offset, found);
+            let rewrites = &mut self.inner_mut().rewrites;
+            if let Some(RewriteRange { next_offset, end_offset, .. }) = found {
+                rewrites.insert(base_offset, found);
                 return Ok(Some((Offset(next_offset), Offset(end_offset))));
             }
-            rotten.remove(&base_offset);
+            rewrites.remove(&base_offset);
         }
     }
 
     /// The first damage of a segment, between places that its index knows. The caller has the turn.
-    async fn damaged_stretch(
+    async fn first_corrupt_range(
         &self,
         backend: &B,
         budget: &ReadBudget,
         base_offset: u64,
         log_start: Offset,
-    ) -> Result<Option<Stretch>> {
+    ) -> Result<Option<RewriteRange>> {
         let view = self.view_of(base_offset).filter(|_| self.may_write());
         if view.is_some_and(|view| !view.is_sealed()) {
             self.seal_active(backend).await?;
@@ -78,10 +78,10 @@ impl<B: IoBackend> Segments<B> {
         let Some(View::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write()) else {
             return Ok(None);
         };
-        let (findings, patch) = self.walked(backend, budget, View::Sealed(segment)).await;
+        let (findings, patch) = self.scan_segment(backend, budget, View::Sealed(segment)).await;
         let Some(&(from, to)) = findings.lost.iter().find(|(_, to)| *to > log_start.0) else {
             if findings.lost.is_empty() && findings.in_index() {
-                self.make_index(backend, budget, base_offset).await?;
+                self.rebuild_index(backend, budget, base_offset).await?;
             }
             return Ok(None);
         };
@@ -91,7 +91,7 @@ impl<B: IoBackend> Segments<B> {
             known.clone().take_while(|(offset, _)| *offset <= from).last().unwrap_or((base_offset, 0));
         let (end_offset, end) =
             known.find(|(offset, _)| *offset >= to).unwrap_or((segment.end_offset, segment.bytes));
-        Ok(Some(Stretch { next_offset, end_offset, position, end }))
+        Ok(Some(RewriteRange { next_offset, end_offset, position, end }))
     }
 
     /// Takes the batches that [`Segments::rotten`] asked for, in order, with whatever gap there is behind them up to `end`.
@@ -101,16 +101,17 @@ impl<B: IoBackend> Segments<B> {
     pub async fn rewrite(&self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
         let turn = self.turn.enter(1).await;
         self.check_failed()?;
-        let first = self.inner().rotten.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
-        let Some((base_offset, Some(stretch))) = first else { return Ok(()) };
+        let first =
+            self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
+        let Some((base_offset, Some(range))) = first else { return Ok(()) };
         let Some(View::Sealed(segment)) = self.view_of(base_offset).filter(|_| self.may_write()) else {
             return Ok(());
         };
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
-        let (position, is_last) = (stretch.position + bytes, end.0 >= stretch.end_offset);
-        if position > stretch.end || (is_last && position < stretch.end) {
+        let (position, is_last) = (range.position + bytes, end.0 >= range.end_offset);
+        if position > range.end || (is_last && position < range.end) {
             // Pieces before this one may have brought something else: it is looked at anew.
-            self.inner_mut().rotten.insert(base_offset, None);
+            self.inner_mut().rewrites.insert(base_offset, None);
             return Err(Error::new(Code::Corrupt, "records from another replica do not fit where these lay"));
         }
         if bytes > 0 {
@@ -118,21 +119,21 @@ impl<B: IoBackend> Segments<B> {
             // Behind the last batch of all is nothing but padding.
             let is_shared = position < whole && position < segment.bytes;
             let last_shared = is_shared.then(|| whole - BLOCK);
-            self.put_back(backend, base_offset, stretch.position, batches, last_shared).await?;
+            self.write_in_place(backend, base_offset, range.position, batches, last_shared).await?;
         }
-        let rest = Stretch { next_offset: end.0, position, ..stretch };
-        self.inner_mut().rotten.insert(base_offset, Some(rest));
+        let rest = RewriteRange { next_offset: end.0, position, ..range };
+        self.inner_mut().rewrites.insert(base_offset, Some(rest));
         if is_last {
             drop(turn);
             self.sync(backend).await?;
             // There may be more in this segment.
-            self.inner_mut().rotten.insert(base_offset, None);
+            self.inner_mut().rewrites.insert(base_offset, None);
         }
         Ok(())
     }
 
     /// Writes batches from a position on, in whole blocks: what shares the first and the last of them stays as it is.
-    async fn put_back(
+    async fn write_in_place(
         &self,
         backend: &B,
         base_offset: u64,

@@ -7,7 +7,7 @@ use super::ahead::Referred;
 use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
 use super::stream::Stream;
-use super::verify::SegmentDamage;
+use super::verify::SegmentCorruption;
 use crate::reference::{Reference, Spot};
 use crate::stubborn;
 use bytes::Bytes;
@@ -154,7 +154,7 @@ impl<B: IoBackend> Segments<B> {
         backend: &B,
         reference: &Reference,
         from: Offset,
-    ) -> Result<std::result::Result<Bytes, SegmentDamage>> {
+    ) -> Result<std::result::Result<Bytes, SegmentCorruption>> {
         let (path, blocks) = (self.path(reference.spot.segment, FileKind::Log), reference.spot.referred());
         let (files, bytes) = (&self.spec.open_files, reference.spot.referred_bytes() as usize);
         let read = match files.insist(backend, || backend.open(&path, Access::READ)).await {
@@ -170,7 +170,13 @@ impl<B: IoBackend> Segments<B> {
             Ok(None) => "a batch that the journal refers to does not match its checksum".to_owned(),
             Err(error) => format!("a batch that the journal refers to cannot be read ({error})"),
         };
-        Ok(Err(SegmentDamage { file: path, position: reference.spot.position, from, in_index: false, what }))
+        Ok(Err(SegmentCorruption {
+            file: path,
+            position: reference.spot.position,
+            from,
+            in_index: false,
+            what,
+        }))
     }
 }
 

@@ -9,7 +9,7 @@ use super::files::{FileKind, OpenFiles, path};
 use super::gate::Gate;
 use super::lost::LostRanges;
 use super::names::Moment;
-use super::rewrite::Stretch;
+use super::rewrite::RewriteRange;
 use super::sealed::SealedSegment;
 use super::state::SegmentsState;
 use super::terms::Terms;
@@ -93,7 +93,7 @@ pub(super) struct Inner {
     /// Base offsets of segments that a read found damaged and nobody has looked at since.
     pub(super) suspects: BTreeSet<u64>,
     /// Those whose damaged records are to come from another replica, and where these lie once that is known.
-    pub(super) rotten: BTreeMap<u64, Option<Stretch>>,
+    pub(super) rewrites: BTreeMap<u64, Option<RewriteRange>>,
     /// Shared with readers, who keep what they saw while spreading goes on.
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
@@ -159,7 +159,7 @@ impl<B: IoBackend> Segments<B> {
             sealed: state.sealed.clone(),
             lost: state.lost.clone(),
             suspects: BTreeSet::new(),
-            rotten: BTreeMap::new(),
+            rewrites: BTreeMap::new(),
             active: state.active.clone(),
             cache,
             ahead: Ahead::default(),
@@ -354,7 +354,7 @@ impl Inner {
     }
 
     /// Gives a range up. From a segment's start it reaches back to the end of the one before: no batch is between.
-    pub(super) fn give_up(&mut self, from: u64, to: u64) {
+    pub(super) fn accept_loss(&mut self, from: u64, to: u64) {
         let before = self.sealed.iter().take_while(|segment| segment.base_offset < from).last();
         let starts = self.sealed.iter().any(|segment| segment.base_offset == from);
         let gap = if starts { before.map_or(self.floor, |before| before.end_offset) } else { from };

@@ -155,7 +155,9 @@ impl<H: IoBackend> Segments<H> {
         let base_offset = next.base_offset;
         let file = match self.writer(backend, base_offset, position).await? {
             Writer::Open(file) => file,
-            Writer::Broken(what) => return self.give_up_active(backend, &what, done).await.map(|()| None),
+            Writer::Broken(what) => {
+                return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
+            }
         };
         self.allocate(backend, &file, base_offset, next.spread, roll.segment_bytes).await?;
         if std::mem::take(&mut self.inner_mut().ahead.is_wanted) {
@@ -165,7 +167,7 @@ impl<H: IoBackend> Segments<H> {
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
             done.bytes += write.blocks.len() as u64;
             if let Writer::Broken(what) = self.write_index(backend, base_offset, write).await? {
-                return self.give_up_active(backend, &what, done).await.map(|()| None);
+                return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         }
         done.bytes += blocks.iter().map(|(_, buf)| buf.bytes().len() as u64).sum::<u64>();
@@ -212,7 +214,7 @@ impl<H: IoBackend> Segments<H> {
 
     /// The active segment's file is not what the checkpoint says: it is sealed as it is, so that what comes next
     /// is not harmed. Reading its damaged part fails, and `check` reports it.
-    async fn give_up_active(&self, backend: &H, what: &str, done: &mut SpreadDone) -> Result<()> {
+    async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut SpreadDone) -> Result<()> {
         let active = self.inner().active.clone().expect("a segment without blocks on disk is never broken");
         tracing::error!(what, "stored records are damaged; new ones go to a new segment");
         self.seal(backend, active, done).await

@@ -59,22 +59,22 @@ impl<B: IoBackend> Segments<B> {
         matches: Matches<'_>,
     ) -> Result<Found> {
         let mut next = from;
-        let mut mended = false;
+        let mut index_rebuilt = false;
         while let Some(view) = self.view_for_time(next, matches) {
             let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
                 // A segment that was trimmed meanwhile has nothing to say.
                 Err(_) if self.inner().floor >= view.end_offset() => None,
-                Err(fault) if mended => return Err(self.suspect(&view, fault)),
-                Err(fault) => match self.mend(backend, budget, &view, fault).await {
+                Err(fault) if index_rebuilt => return Err(self.suspect(&view, fault)),
+                Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
                     Ok(()) => {
-                        mended = true;
+                        index_rebuilt = true;
                         continue;
                     }
                     Err(fault) => return Err(self.suspect(&view, fault)),
                 },
             };
-            mended = false;
+            index_rebuilt = false;
             if found.is_some() {
                 return Ok(found);
             }

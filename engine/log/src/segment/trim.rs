@@ -91,7 +91,7 @@ impl Inner {
         let first = first.or(self.cache.pending().next().map(|batch| batch.index));
         self.terms.forget_below(first.unwrap_or(self.covered.0));
         self.dirty.retain(|(base_offset, _)| !doomed.contains(base_offset));
-        self.rotten.retain(|base_offset, _| !doomed.contains(base_offset));
+        self.rewrites.retain(|base_offset, _| !doomed.contains(base_offset));
         doomed
     }
 }

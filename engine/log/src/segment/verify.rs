@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Damage in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentDamage {
+pub struct SegmentCorruption {
     /// The file.
     pub file: PathBuf,
     /// Where in it, in bytes: a chunk's start, a batch's start, or the exact place.
@@ -29,7 +29,7 @@ pub struct SegmentDamage {
 /// Whoever wants to know what a check finds.
 pub trait Visitor {
     /// Something is damaged.
-    fn damaged(&mut self, damage: SegmentDamage);
+    fn on_corruption(&mut self, corruption: SegmentCorruption);
 
     /// The damage just reported takes the offsets from `from` up to the exclusive `to`: they cannot be served, and
     /// a repair would give them up.
@@ -46,25 +46,25 @@ pub trait Visitor {
 
 /// A damaged place that keeps stored records from being served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rot {
+pub struct CorruptSegment {
     /// The segment, by its first offset.
     pub segment: Offset,
     /// The first offset that cannot be served.
     pub from: Offset,
     /// One of the damaged places.
-    pub damage: SegmentDamage,
+    pub corruption: SegmentCorruption,
 }
 
 /// Damages and losses of one segment, kept.
 #[derive(Default)]
 pub(super) struct Findings {
-    pub(super) damages: Vec<SegmentDamage>,
+    pub(super) corruptions: Vec<SegmentCorruption>,
     pub(super) lost: Vec<(u64, u64)>,
 }
 
 impl Visitor for Findings {
-    fn damaged(&mut self, damage: SegmentDamage) {
-        self.damages.push(damage);
+    fn on_corruption(&mut self, corruption: SegmentCorruption) {
+        self.corruptions.push(corruption);
     }
 
     fn lost(&mut self, from: Offset, to: Offset) {
@@ -75,7 +75,7 @@ impl Visitor for Findings {
 impl Findings {
     /// Something is wrong with the index.
     pub(super) fn in_index(&self) -> bool {
-        self.damages.iter().any(|damage| damage.in_index)
+        self.corruptions.iter().any(|corruption| corruption.in_index)
     }
 }
 
@@ -111,7 +111,12 @@ impl<B: IoBackend> Segments<B> {
     /// Looks at the segments whose reads failed since the last look, as a whole: a read that failed only then is
     /// no damage. None when every offset from `log_start` on can be served, an index made anew for it where one is
     /// damaged.
-    pub async fn find_rot(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Option<Rot> {
+    pub async fn find_corruption(
+        &self,
+        backend: &B,
+        budget: &ReadBudget,
+        log_start: Offset,
+    ) -> Option<CorruptSegment> {
         let suspects = std::mem::take(&mut self.inner_mut().suspects);
         let views: Vec<View> =
             self.views().into_iter().filter(|view| suspects.contains(&view.base_offset())).collect();
@@ -123,12 +128,12 @@ impl<B: IoBackend> Segments<B> {
             // With an index that the batches cannot make anew, nothing of the segment is found.
             let from = lost.map(|&(from, _)| if findings.in_index() { base_offset } else { from });
             if let Some(from) = from {
-                let damage = findings.damages.into_iter().find(|damage| !damage.in_index);
-                let damage = damage.expect("a loss is reported with its damage");
-                return Some(Rot {
+                let corruption = findings.corruptions.into_iter().find(|corruption| !corruption.in_index);
+                let corruption = corruption.expect("a loss is reported with its damage");
+                return Some(CorruptSegment {
                     segment: Offset(base_offset),
                     from: Offset(from.max(log_start.0)),
-                    damage,
+                    corruption,
                 });
             }
             if findings.in_index()

@@ -10,7 +10,7 @@ use super::index_file::{Footer, INDEX_BLOCK_ENTRIES, block_position, check_heade
 use super::patch::Patch;
 use super::seed::SegmentSeed;
 use super::segments::Segments;
-use super::verify::{SegmentDamage, Visitor};
+use super::verify::{SegmentCorruption, Visitor};
 use super::view::{EntryAt, View};
 use crate::stubborn;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(super) struct Walk<'a, B: IoBackend, V> {
     /// Batches seen; unknown once some could not be read.
     batches: Option<u64>,
     /// The damage behind which no intact batch was found yet: the first offset it takes, and its places.
-    stretch: Option<(u64, Vec<SegmentDamage>)>,
+    stretch: Option<(u64, Vec<SegmentCorruption>)>,
     /// What makes the index anew where its entries are damaged.
     patch: Patch,
 }
@@ -61,7 +61,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         match segments.spec.open_files.insist(backend, || segments.log_file(backend, &self.view)).await {
             Ok(file) => self.batches(&file).await,
             Err(fault) if self.view.disk_bytes() > 0 => {
-                self.damaged(fault);
+                self.report_corruption(fault);
                 self.end_stretch(self.view.end_offset());
             }
             Err(_) => {
@@ -79,7 +79,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             match self.chunk(file, chunk).await {
                 Ok(bytes) => self.feed(&mut cutter, u64::from(chunk) * CHUNK, bytes),
                 Err(fault) => {
-                    self.damaged(fault);
+                    self.report_corruption(fault);
                     cutter = None;
                 }
             }
@@ -90,10 +90,10 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         }
         let end_offset = self.view.end_offset();
         if let Some(position) = cutter.as_ref().and_then(Cutter::cut_off_at) {
-            self.damaged(self.fault(position, "the segment ends within a batch"));
+            self.report_corruption(self.fault(position, "the segment ends within a batch"));
         } else if cutter.is_some() && self.next_offset != end_offset {
             let what = format!("the segment ends at offset {}, not {end_offset}", self.next_offset);
-            self.damaged(self.fault(self.view.bytes(), what));
+            self.report_corruption(self.fault(self.view.bytes(), what));
         }
         self.end_stretch(end_offset);
     }
@@ -103,19 +103,20 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     }
 
     /// Damage among the batches: from the offset that comes next on they are lost, until one is found again.
-    fn damaged(&mut self, fault: Fault) {
+    fn report_corruption(&mut self, fault: Fault) {
         let Fault { file, position, what, .. } = fault;
         self.batches = None;
-        let damage = SegmentDamage { file, position, from: Offset(self.next_offset), in_index: false, what };
-        self.stretch.get_or_insert((self.next_offset, Vec::new())).1.push(damage);
+        let corruption =
+            SegmentCorruption { file, position, from: Offset(self.next_offset), in_index: false, what };
+        self.stretch.get_or_insert((self.next_offset, Vec::new())).1.push(corruption);
     }
 
     /// Damage in the index alone.
-    fn index_damaged(&mut self, fault: Fault) {
+    fn report_index_corruption(&mut self, fault: Fault) {
         let Fault { file, position, what, .. } = fault;
         if !self.is_gone() {
             let from = Offset(self.view.base_offset());
-            self.visitor.damaged(SegmentDamage { file, position, from, in_index: true, what });
+            self.visitor.on_corruption(SegmentCorruption { file, position, from, in_index: true, what });
         }
     }
 
@@ -126,15 +127,15 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
 
     /// The damaged stretch, if there is one, ends at an offset. What of it was given up before is a gap.
     fn end_stretch(&mut self, to: u64) {
-        let Some((from, damages)) = self.stretch.take() else { return };
+        let Some((from, corruptions)) = self.stretch.take() else { return };
         self.patch.has_losses = true;
         if self.is_gone() {
             return;
         }
-        let news = self.segments.inner().lost.news_of(from, to);
-        let Some((from, to)) = news else { return self.visitor.gap(Offset(from), Offset(to)) };
-        for damage in damages {
-            self.visitor.damaged(SegmentDamage { from: Offset(from), ..damage });
+        let newly_lost = self.segments.inner().lost.newly_lost(from, to);
+        let Some((from, to)) = newly_lost else { return self.visitor.gap(Offset(from), Offset(to)) };
+        for corruption in corruptions {
+            self.visitor.on_corruption(SegmentCorruption { from: Offset(from), ..corruption });
         }
         self.visitor.lost(Offset(from), Offset(to));
     }
@@ -178,7 +179,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         let file = match self.open(&path).await {
             Ok(file) => file,
             Err(fault) => {
-                self.index_damaged(fault);
+                self.report_index_corruption(fault);
                 return None;
             }
         };
@@ -188,7 +189,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         });
         if let Err(fault) = checked {
             self.patch.is_own = false;
-            self.index_damaged(fault);
+            self.report_index_corruption(fault);
         }
         Some(file)
     }
@@ -211,7 +212,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         let bytes = match self.index_bytes(file?, position).await {
             Ok(bytes) => bytes,
             Err(fault) => {
-                self.index_damaged(fault);
+                self.report_index_corruption(fault);
                 return None;
             }
         };
@@ -222,7 +223,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         if let Some(wrong) = wrong.or((!is_zero(&bytes[used * ENTRY_BYTES..])).then_some(used)) {
             let path = self.segments.path(base_offset, FileKind::Index);
             let at = position + (wrong * ENTRY_BYTES) as u64;
-            self.index_damaged(Fault::new(&path, at, "the index entry is damaged"));
+            self.report_index_corruption(Fault::new(&path, at, "the index entry is damaged"));
         }
         Some(bytes)
     }
@@ -297,7 +298,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         });
         gaps.into_iter().for_each(|(from, to)| self.visitor.gap(from, to));
         if let Some(malformed) = wrong.or(fed.err()) {
-            self.damaged(self.fault(malformed.position, malformed.what));
+            self.report_corruption(self.fault(malformed.position, malformed.what));
             *cutter = None;
         }
     }
@@ -329,9 +330,9 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             Ok(Some(footer)) if footer.matches(&segment, entries_crc, self.batches) => return,
             Ok(Some(_)) => "the totals of the index are not those of the segment",
             Ok(None) => "the footer of the index is damaged",
-            Err(fault) => return self.index_damaged(fault),
+            Err(fault) => return self.report_index_corruption(fault),
         };
-        self.index_damaged(Fault::new(&path, position, what));
+        self.report_index_corruption(Fault::new(&path, position, what));
     }
 }
 

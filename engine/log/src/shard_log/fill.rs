@@ -99,9 +99,9 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn rotten(&self, log: &RaftGroupLog<B>) -> Result<Option<(Offset, Offset)>> {
+    pub async fn next_rewrite_range(&self, log: &RaftGroupLog<B>) -> Result<Option<(Offset, Offset)>> {
         match log.segments() {
-            Some(segments) => segments.rotten(&self.backend, &self.budget, log.log_start()).await,
+            Some(segments) => segments.next_rewrite_range(&self.backend, &self.budget, log.log_start()).await,
             None => Ok(None),
         }
     }

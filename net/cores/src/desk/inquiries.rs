@@ -101,7 +101,7 @@ impl<B: IoBackend> Desk<B> {
                 bytes: partition.bytes(),
                 leader_epoch: partition.leader_epoch().0,
                 is_full,
-                damaged_from: partition.damaged().map(|damaged| damaged.from),
+                corrupt_from: partition.corruption().map(|corrupt| corrupt.from),
             })
         };
         Ok(ask.0.into_iter().map(describe).collect())

@@ -144,7 +144,7 @@ structs! {
     FetchedPart { high_watermark log_start records is_cut }
     KeptBatch { first_sequence last_offset_delta base_offset timestamp }
     ProducerState { producer epoch newest }
-    Described { log_start high_watermark log_end bytes leader_epoch is_full damaged_from }
+    Described { log_start high_watermark log_end bytes leader_epoch is_full corrupt_from }
     CreateTopic { name partitions replicas settings rehearse }
     GrowTopic { name partitions rehearse }
     NoteReader { subscription reader is_there }

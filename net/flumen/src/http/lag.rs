@@ -135,7 +135,7 @@ mod tests {
         let shard = flumen_node::ShardReport {
             shard: flumen_model::ShardId(0),
             partitions: vec![PartitionEnd { topic, number, log_start, high_watermark }],
-            partitions_damaged: 0,
+            partitions_corrupt: 0,
             standing: None,
             journal: Default::default(),
             journal_files_live: 0,

@@ -256,7 +256,7 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
             |shard| Value::Gauge(shard.partitions.len() as u64),
         ),
         each("partitions_damaged", None, "Partitions whose replica here is known to be damaged", |shard| {
-            Value::Gauge(shard.partitions_damaged as u64)
+            Value::Gauge(shard.partitions_corrupt as u64)
         }),
         each("disk_full", None, "1 while a shard refuses records for want of space", |shard| {
             Value::Gauge(u64::from(shard.is_full))

@@ -113,7 +113,7 @@ impl Scraper {
         let counts: [(&str, usize); 3] = [
             ("partitions without a leader", standings().map(|standing| standing.leaderless).sum()),
             ("replicas that are catching up", standings().map(|standing| standing.catching_up).sum()),
-            ("corrupt partitions", shards().map(|shard| shard.partitions_damaged).sum()),
+            ("corrupt partitions", shards().map(|shard| shard.partitions_corrupt).sum()),
         ];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0);
         full.chain(controller).chain(counts.map(|(what, count)| format!("{what}: {count}"))).collect()

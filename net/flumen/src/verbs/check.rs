@@ -8,7 +8,7 @@ use crate::print::{Form, note, units};
 use crate::{logging, machine};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
-use flumen_node::check::{DamageReport, PartitionReport, Report};
+use flumen_node::check::{CorruptionReport, PartitionReport, Report};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -101,9 +101,9 @@ struct FoundDamage {
 
 impl Found {
     fn of(directory: &Path, report: Report) -> Found {
-        let partitions = report.partitions.iter().map(|one| FoundPartition::of(one, &report.damage));
+        let partitions = report.partitions.iter().map(|one| FoundPartition::of(one, &report.corruption));
         let partitions: Vec<FoundPartition> = partitions.collect();
-        let damage = report.damage.into_iter();
+        let damage = report.corruption.into_iter();
         let damage: Vec<FoundDamage> = damage
             .map(|one| {
                 let (topic, partition) = one.owner.map(|(topic, number)| (topic, number.0)).unzip();
@@ -212,9 +212,9 @@ impl Found {
 }
 
 impl FoundPartition {
-    fn of(report: &PartitionReport, damage: &[DamageReport]) -> FoundPartition {
+    fn of(report: &PartitionReport, damage: &[CorruptionReport]) -> FoundPartition {
         let owner = Some((report.topic.clone(), report.partition));
-        let mine = |one: &&DamageReport| one.owner == owner;
+        let mine = |one: &&CorruptionReport| one.owner == owner;
         FoundPartition {
             topic: report.topic.clone(),
             partition: report.partition.0,
@@ -223,8 +223,8 @@ impl FoundPartition {
             log_start: report.log_start.0,
             end: report.end.0,
             bytes: report.bytes,
-            damaged_from: report.damaged.map(|damaged| damaged.from.0),
-            damaged_to: report.damaged.map(|damaged| damaged.to.0),
+            damaged_from: report.corrupt.map(|damaged| damaged.from.0),
+            damaged_to: report.corrupt.map(|damaged| damaged.to.0),
             damaged_places: damage.iter().filter(mine).count(),
             lost: Range::all_of(&report.lost),
         }
@@ -256,7 +256,7 @@ pub(crate) fn check(args: &CheckArgs, form: Form) -> Result<Exit> {
     }
     let found = Found::of(path, report);
     form.answer(&found, Found::text);
-    Ok(if found.whole { Exit::Ok } else { Exit::Damaged })
+    Ok(if found.whole { Exit::Ok } else { Exit::Corrupt })
 }
 
 /// One partition that was given up in part.

@@ -87,7 +87,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
             bounds.add(&mut ask, topic, args, &committed)?;
         }
     }
-    let Bounds { ends, starts, damage } = bounds;
+    let Bounds { ends, starts, corruption } = bounds;
     args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, &committed, args.from))?;
     let committer =
         args.subscription.as_ref().map(|name| OffsetCommitter::new(ask, servers, name, &topics, committed));
@@ -118,7 +118,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
             let is_at_end = args.to_end && reading.is_at_end();
             reading.close()?;
             // What is intact was printed; a reader of the exit code must not take it for all.
-            damage.filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
+            corruption.filter(|_| is_at_end).map_or(Ok(Exit::Ok), Err)
         }
         Err(error) => {
             // What is printed is printed, whatever came then.

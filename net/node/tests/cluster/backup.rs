@@ -60,7 +60,7 @@ async fn back_up_until(nodes: &Rc<Nodes>, changes: u64) -> u64 {
     let check = move |backend: MemBackend| async move {
         let report = check_directory(&backend, &config.data, &config.limits).await.unwrap();
         assert!(
-            report.damage.is_empty() && report.partitions.iter().all(|one| one.damaged.is_none()),
+            report.corruption.is_empty() && report.partitions.iter().all(|one| one.corrupt.is_none()),
             "{report:?}"
         );
         found.set(report.partitions.iter().find(|one| one.topic == "orders").unwrap().end.0);

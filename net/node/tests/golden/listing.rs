@@ -238,13 +238,13 @@ pub fn check_text(report: &Report, data: &Path) -> String {
             one.shard, one.log_start, one.end
         )
         .unwrap();
-        if let Some(damaged) = one.damaged {
+        if let Some(damaged) = one.corrupt {
             write!(out, " damaged from {} to {}", damaged.from, damaged.to).unwrap();
         }
         one.lost.iter().for_each(|(from, to)| write!(out, " lost {from} to {to}").unwrap());
         out.push('\n');
     }
-    for damage in &report.damage {
+    for damage in &report.corruption {
         let file = damage.file.strip_prefix(data).unwrap_or(&damage.file);
         writeln!(out, "  damage in {} at {}", file.display(), damage.position).unwrap();
     }

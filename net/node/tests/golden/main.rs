@@ -99,11 +99,11 @@ fn opens(golden: &Golden) {
     let world = &put(golden);
     let (text, before) = described(world);
     same(&golden.name, &text, &golden.text);
-    let damage = checked(world).damage;
+    let damage = checked(world).corruption;
     serve(world, go_on);
     let after = read(world);
     went_on(&golden.name, &before, &after);
-    assert_eq!(checked(world).damage, damage, "{}: no new damage", golden.name);
+    assert_eq!(checked(world).corruption, damage, "{}: no new damage", golden.name);
 }
 
 /// Does a little of everything on a node.

@@ -228,7 +228,7 @@ fn killed() -> MemWorld {
         run_node(&world, seed, 1, config(1), limit, client);
         world.crash(seed);
         let report = checked(&world);
-        assert_eq!(report.damage, [], "a crash is no damage");
+        assert_eq!(report.corruption, [], "a crash is no damage");
         let written = report.partitions.len() == 4 && report.partitions.iter().all(|one| one.end.0 > 8);
         let spread = world.files().iter().any(|(path, _)| path.to_string_lossy().contains("/t/"));
         if report.torn > 0 && written && spread {

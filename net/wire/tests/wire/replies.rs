@@ -92,20 +92,20 @@ fn a_count_that_does_not_fit_is_refused_before_memory_is_taken() {
 
 #[test]
 fn values_without_a_meaning_are_refused() {
-    let damaged = |table: &[(FrameKind, &str)], kind, at, value| {
+    let corrupted = |table: &[(FrameKind, &str)], kind, at, value| {
         let mut body = crate::hex(table.iter().find(|(of, _)| *of == kind).unwrap().1);
         body[at] = value;
         Bytes::from(body)
     };
     // A yes or no of 2; a group's state of 3 and an unknown code; acks of 3 and a reserved byte.
-    let internal = damaged(REPLIES, FrameKind::Metadata, 35, 2);
+    let internal = corrupted(REPLIES, FrameKind::Metadata, 35, 2);
     assert_eq!(decode_reply::<MetadataRequest>(&internal).unwrap_err().code, Code::InvalidRequest);
     for (at, value) in [(52, 3), (15, 0xff)] {
-        let group = damaged(REPLIES, FrameKind::Describe, at, value);
+        let group = corrupted(REPLIES, FrameKind::Describe, at, value);
         assert_eq!(decode_reply::<DescribeRequest>(&group).unwrap_err().code, Code::InvalidRequest, "{at}");
     }
     for (at, value) in [(8, 3), (12, 1)] {
-        let produce = damaged(REQUESTS, FrameKind::Produce, at, value);
+        let produce = corrupted(REQUESTS, FrameKind::Produce, at, value);
         assert_eq!(ProduceRequest::get(&produce).unwrap_err().code, Code::InvalidRequest);
         assert_eq!(ProduceHead::split(&produce).unwrap_err().code, Code::InvalidRequest);
     }

@@ -158,7 +158,7 @@ impl MemberAtWork {
         for key in sim.oracle.topics.live().flat_map(|run| run.keys()) {
             let part = sim.oracle.topics.part(key);
             let at = read.get(&key).copied();
-            if !part.damaged && at.unwrap_or(0) < part.end {
+            if !part.corrupt && at.unwrap_or(0) < part.end {
                 behind.push(format!("{key} is read to {at:?} of {}", part.end));
             }
         }

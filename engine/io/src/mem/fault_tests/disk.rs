@@ -54,13 +54,13 @@ fn bad_sectors_stay_bad_until_they_are_written_again() {
         write(&backend, &file, 1, 9, Durability::Durable).await.unwrap();
         assert_eq!(file.read_at(BLOCK, BLOCK_BYTES).await.unwrap(), [9; BLOCK_BYTES][..]);
     });
-    let (fired, damage) = (world.fired(), world.damage());
+    let (fired, corruptions) = (world.fired(), world.corruptions());
     assert_eq!((fired["bad_sectors"], fired["bad_sector_read"]), (1, 10));
     assert_eq!(
-        (damage.len(), damage[0].fault, damage[0].path.as_path()),
+        (corruptions.len(), corruptions[0].fault, corruptions[0].path.as_path()),
         (1, "bad_sectors", Path::new("/f"))
     );
-    assert!(damage[0].position >= BLOCK && damage[0].position + damage[0].len <= 2 * BLOCK);
+    assert!(corruptions[0].position >= BLOCK && corruptions[0].position + corruptions[0].len <= 2 * BLOCK);
 }
 
 #[test]
@@ -154,15 +154,15 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
             }
         });
         world.crash(seed);
-        let damage = world.damage();
-        assert_eq!((damage.len(), world.fired()["misdirected_write"]), (2, 1), "seed {seed}");
-        assert!(damage[0].path == Path::new("/J0") && damage[0].position < 3 * BLOCK);
-        let at = (damage[1].position / BLOCK) as usize;
+        let corruptions = world.corruptions();
+        assert_eq!((corruptions.len(), world.fired()["misdirected_write"]), (2, 1), "seed {seed}");
+        assert!(corruptions[0].path == Path::new("/J0") && corruptions[0].position < 3 * BLOCK);
+        let at = (corruptions[1].position / BLOCK) as usize;
         for path in ["/J0", "/J1", "/K"] {
             let bytes = world.read_file(path).unwrap();
             for (n, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
-                let here = damage[1].path == Path::new(path) && n == at;
-                let missing = path == "/J0" && damage[0].position == n as u64 * BLOCK;
+                let here = corruptions[1].path == Path::new(path) && n == at;
+                let missing = path == "/J0" && corruptions[0].position == n as u64 * BLOCK;
                 let asked = path == "/J0" && n < 3;
                 // A victim that is written later holds what was asked of it.
                 let full = here || (asked && !missing);
@@ -170,7 +170,7 @@ fn a_misdirected_write_lands_whole_somewhere_else_and_is_told() {
                 assert!(block.iter().all(|b| *b == byte), "seed {seed}: block {n} of {path}");
             }
         }
-        if damage[1].path == Path::new("/J0") { same += 1 } else { other += 1 }
+        if corruptions[1].path == Path::new("/J0") { same += 1 } else { other += 1 }
     }
     assert!(same > 5 && other > 5, "{same} in the same file, {other} in another");
 }
@@ -187,14 +187,14 @@ fn a_lost_write_is_acked_and_never_happens() {
     });
     let firsts: Vec<u8> = world.read_file("/f").unwrap().chunks(BLOCK_BYTES).map(|b| b[0]).collect();
     assert_eq!(firsts, [9, 2, 9], "what grows the file is never lost, and only one is");
-    assert_eq!((world.damage()[0].fault, world.damage()[0].position), ("lost_write", BLOCK));
+    assert_eq!((world.corruptions()[0].fault, world.corruptions()[0].position), ("lost_write", BLOCK));
 }
 
 #[test]
 fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
     let world = world(|faults| {
-        faults.disk.rot = Pace::every(Duration::from_secs(10)).at_most(20);
-        faults.disk.rot_paths = vec!["/log".into()];
+        faults.disk.bit_rot = Pace::every(Duration::from_secs(10)).at_most(20);
+        faults.disk.bit_rot_paths = vec!["/log".into()];
     });
     filled(&world, "/log", 8);
     filled(&world, "/other", 8);
@@ -217,10 +217,10 @@ fn rot_flips_single_durable_bits_of_the_named_files_as_time_goes_by() {
     assert!((2..20).contains(&some), "{some} bits in 100 s");
     wait(10_000);
     assert_eq!(world.fired()["rot"], 20, "and no more");
-    assert_eq!(world.damage().len(), 20);
+    assert_eq!(world.corruptions().len(), 20);
     assert!((10..=20).contains(&wrong_bits("/log")));
     assert_eq!(wrong_bits("/other"), 0);
-    let spots = world.damage().into_iter().map(|damage| damage.position / BLOCK);
+    let spots = world.corruptions().into_iter().map(|corruptions| corruptions.position / BLOCK);
     assert!(spots.collect::<std::collections::BTreeSet<_>>().len() > 4, "it is spread over the file");
 }
 
@@ -231,11 +231,11 @@ fn the_simulator_decides_what_may_be_harmed_for_good() {
         faults.disk.misdirected_write = always();
         faults.disk.bad_sectors = always();
         faults.disk.vanished_name = always();
-        faults.disk.rot = Pace::every(Duration::from_millis(1));
+        faults.disk.bit_rot = Pace::every(Duration::from_millis(1));
     });
     filled(&world, "/f", 4);
     filled(&world, "/poor", 4);
-    world.set_damage_hook(Some(Box::new(|path, position, len| {
+    world.set_corruption_hook(Some(Box::new(|path, position, len| {
         path == Path::new("/poor") && position >= BLOCK && position + len <= 2 * BLOCK
     })));
     run(&world, 3, |backend| async move {
@@ -252,7 +252,12 @@ fn the_simulator_decides_what_may_be_harmed_for_good() {
         assert!(block.iter().all(|b| *b == n as u8 + 1));
     }
     let inside = |position| (BLOCK..2 * BLOCK).contains(&position);
-    assert!(world.damage().iter().all(|harm| harm.path == Path::new("/poor") && inside(harm.position)));
+    assert!(
+        world
+            .corruptions()
+            .iter()
+            .all(|corruption| corruption.path == Path::new("/poor") && inside(corruption.position))
+    );
     assert!(world.fired()["rot"] > 0 && world.fired()["lost_write"] > 0);
 }
 
@@ -343,7 +348,7 @@ fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
     let names: Vec<_> = world.files().into_iter().map(|(path, _)| path).collect();
     assert_eq!(names.len(), 3, "{names:?}");
     assert!(names.contains(&"/other".into()), "not among the named");
-    assert_eq!((world.fired()["vanished_name"], world.damage().len()), (2, 2));
+    assert_eq!((world.fired()["vanished_name"], world.corruptions().len()), (2, 2));
     run(&world, 9, |backend| async move {
         backend.open(Path::new("/a-log"), Access::WRITE).await.unwrap();
     });

@@ -21,7 +21,7 @@ fn disk(faults: &mut Faults) {
     disk.vanished_name = Chance::per_million(100_000).at_most(2).into();
     disk.misdirected_write = Chance::per_million(50_000).at_most(5).into();
     disk.lost_write = Chance::per_million(50_000).at_most(5).into();
-    disk.rot = Pace::every(Duration::from_millis(5)).at_most(50);
+    disk.bit_rot = Pace::every(Duration::from_millis(5)).at_most(50);
     (disk.read_error, disk.write_error, disk.flush_error, disk.dir_flush_error) =
         (often(), often(), often(), often());
     disk.bad_sectors = Chance::per_million(50_000).at_most(3).into();
@@ -129,7 +129,7 @@ fn the_same_seed_and_the_same_faults_are_the_same_run() {
             let ((first, one), (second, other)) = (story_of(seed, set), story_of(seed, set));
             assert_eq!(first, second, "seed {seed}");
             assert_eq!(one.fired(), other.fired());
-            assert_eq!(one.damage(), other.damage());
+            assert_eq!(one.corruptions(), other.corruptions());
             assert_ne!(first, story_of(seed + 100, set).0);
             assert_ne!(first, story_of(seed, |_| {}).0, "the faults were there");
         }
@@ -166,7 +166,7 @@ fn a_mix_of_everything_fires_everything() {
 fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
     let bounds_only = |faults: &mut Faults| {
         faults.disk.slow_most = Duration::from_secs(1);
-        faults.disk.rot = Pace { every: Duration::ZERO, most: Some(9) };
+        faults.disk.bit_rot = Pace { every: Duration::ZERO, most: Some(9) };
         faults.disk.read_error =
             FileChance { chance: Chance::default().at_most(7), paths: vec!["log".into()] };
         faults.clock.wall_error_most = Duration::from_secs(1);

@@ -50,7 +50,7 @@ impl ScanVisitor for ByFile {
         self.frames.extend(frames.iter().map(|frame| (self.seq, frame.frame.clone())));
     }
 
-    fn on_corruption(&mut self, _: &Damage) {}
+    fn on_corruption(&mut self, _: &JournalCorruption) {}
 }
 
 /// One life of a node: scan, open, append for as long as it goes, release what is old.
@@ -128,7 +128,7 @@ impl History {
 
     /// What a scan found against what was appended, acked and released.
     fn check(&mut self, found: &[(u64, Frame)], report: &ScanReport, what: &str) {
-        assert_eq!(report.damage, [], "{what}: a crash damages nothing that was acked");
+        assert_eq!(report.corruption, [], "{what}: a crash damages nothing that was acked");
         let all: Vec<_> = self.appends.iter().flat_map(|append| append.frames.iter().copied()).collect();
         let acked = self.appends[..self.acked].iter().map(|append| append.frames.len()).sum();
         let start = match found.first() {

@@ -73,7 +73,7 @@ fn a_read_that_fails_a_few_times_and_then_succeeds_is_no_damage() {
         world.fail_next(DiskOp::Read, "J0000");
     }
     let (seen, report) = scanned_on_disk(&world, &spec);
-    assert_eq!((seen.frames(), report.damage), ((1..=20).map(large_frame).collect(), vec![]));
+    assert_eq!((seen.frames(), report.corruption), ((1..=20).map(large_frame).collect(), vec![]));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_visitor_that_fails_ends_the_scan() {
             self.0 += 1;
         }
 
-        fn on_corruption(&mut self, _: &Damage) {}
+        fn on_corruption(&mut self, _: &JournalCorruption) {}
 
         async fn after_write(&mut self) -> flumen_model::Result<()> {
             match self.0 {
@@ -129,7 +129,11 @@ fn a_newest_file_without_a_header_or_gone_is_reported_and_a_directory_without_fi
     remove(vec![spec.file_path(slot)]);
     let (seen, report) = scanned_on_disk(&world, &spec);
     assert!(seen.writes.len() < all.writes.len() && all.writes.starts_with(&seen.writes));
-    assert!(report.damage[0].what.contains(&format!("number {seq} is missing")), "{:?}", report.damage);
+    assert!(
+        report.corruption[0].what.contains(&format!("number {seq} is missing")),
+        "{:?}",
+        report.corruption
+    );
     assert_eq!(lost(&report), (seq, FileState::Lost, None));
     remove(world.files().into_iter().map(|(path, _)| path).collect());
     let main = |backend: MemBackend| async move { scan(&backend, &spec, &mut Seen::default()).await };

@@ -45,7 +45,7 @@ impl Seen {
     async fn scan(backend: &MemBackend, spec: &JournalSpec) -> Seen {
         let mut seen = Seen::default();
         let report = scan(backend, spec, &mut seen).await.expect("readable");
-        assert_eq!(report.damage, []);
+        assert_eq!(report.corruption, []);
         seen
     }
 }

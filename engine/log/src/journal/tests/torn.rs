@@ -52,7 +52,7 @@ impl Open {
     fn check(&self, last: usize, written: impl Fn(usize) -> bool + Copy, what: &str) {
         let (seen, report) = self.torn(last, written);
         let (whole, whole_report) = self.torn(last, |_| true);
-        assert_eq!(report.damage, [], "{what}: an unacked write is no damage");
+        assert_eq!(report.corruption, [], "{what}: an unacked write is no damage");
         assert_eq!(whole.writes.len(), last + 1);
         match seen.writes.len() - last {
             0 => {
@@ -114,8 +114,8 @@ fn damage_before_a_torn_write_is_damage() {
     images[0] = image.into();
     let (seen, report) = scanned(&open.spec, &images);
     assert_eq!(seen.writes.len(), last - 1);
-    assert_eq!(report.damage.len(), 1, "{:?}", report.damage);
-    assert_eq!((report.damage[0].from, report.damage[0].to), (acked.lsn_start, acked.lsn_end));
+    assert_eq!(report.corruption.len(), 1, "{:?}", report.corruption);
+    assert_eq!((report.corruption[0].from, report.corruption[0].to), (acked.lsn_start, acked.lsn_end));
     assert_eq!(report.torn.expect("a trace").from, acked.lsn_end);
     assert_eq!(report.end, acked.lsn_end);
 }

@@ -149,7 +149,7 @@ fn a_failed_write_ends_the_journal_and_nothing_more_is_acked() {
     assert_eq!((before, error.code), (1, Code::LogFailed));
     assert!(error.message.contains("J0000"), "{error}");
     let (seen, report) = scanned(&small(), &images(&world, &small()));
-    assert_eq!((&seen.frames()[..1], report.damage), (&[frame(1)][..], vec![]));
+    assert_eq!((&seen.frames()[..1], report.corruption), (&[frame(1)][..], vec![]));
 }
 
 #[test]

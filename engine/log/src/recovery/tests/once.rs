@@ -158,7 +158,7 @@ impl Rig {
 
     /// Commits what is open, and reads all from an offset on, from disk.
     async fn stored(&self, from: u64) -> Vec<u8> {
-        assert_eq!(self.log.damaged(), None);
+        assert_eq!(self.log.corrupt_range(), None);
         let applied = self.log.state().start.index;
         self.commit(self.open.iter().filter(|entry| entry.index > applied).cloned()).await;
         self.read(from..self.log.high_watermark().0).await

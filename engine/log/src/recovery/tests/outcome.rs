@@ -47,7 +47,7 @@ fn a_sound_group_has_its_vote_its_terms_and_its_uncommitted_tail_again() {
         assert_eq!(restored.check(), Ok(()));
         let state = raft_group.log.state();
         assert_eq!(state.epochs, [(Term(1), Offset(0)), (Term(2), Offset(3))]);
-        assert_eq!((state.next_offset, state.damaged), (Offset(5), None));
+        assert_eq!((state.next_offset, state.corrupt_range), (Offset(5), None));
     });
 }
 
@@ -153,11 +153,11 @@ fn after_a_blow(then: Then, hit: &[(u8, RaftGroupId, u32)]) -> ([Option<u64>; 2]
     let (told, said) = mpsc::channel();
     run(&world, 2, move |backend| async move {
         let (recovered, writer) = opened(&backend).await;
-        let damaged =
-            [0, 1].map(|at: usize| recovered.raft_groups[at].log.damaged().map(|damaged| damaged.from.0));
+        let corrupt = [0, 1]
+            .map(|at: usize| recovered.raft_groups[at].log.corrupt_range().map(|corrupt| corrupt.from.0));
         let unknown =
             recovered.traces.lost(RaftGroupId(OTHER.0 + 1), ReplicaId(REPLICA.0 + 1), true).is_some();
-        told.send((damaged, unknown)).expect("the test waits");
+        told.send((corrupt, unknown)).expect("the test waits");
         recovered.log.close();
         writer.await.expect("sound");
     });
@@ -285,7 +285,7 @@ fn of_a_log_with_a_hole_the_hole_alone_is_lost() {
         let (recovered, writer) = opened(&backend).await;
         let raft_group = &recovered.raft_groups[0];
         assert!(raft_group.restored.is_none(), "it neither leads nor votes");
-        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(5) }));
+        assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(3), to: Offset(5) }));
         raft_group.log.accept_loss();
         recovered.log.checkpoint(&raft_group.log, &Quiet).await.expect("space");
         recovered.log.close();

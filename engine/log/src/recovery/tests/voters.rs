@@ -154,7 +154,7 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         recovered.log.write(&log, 1, &ready(1, 0..10, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
-        log.note_rot(Offset(2));
+        log.note_corruption(Offset(2));
         recovered.log.checkpoint(&log, &Quiet).await.expect("space");
         recovered.log.close();
         writer.await.expect("sound");
@@ -183,7 +183,7 @@ fn entries_that_are_missing_below_the_commit_are_damage_and_nothing_behind_them_
     // As if the disk had swallowed a write.
     comes_back(vec![ready(1, 0..3, 4), ready(1, 5..9, 4)], (false, 0), |raft_group| {
         assert!(raft_group.restored.is_none());
-        assert_eq!(raft_group.log.damaged(), Some(Damaged { from: Offset(3), to: Offset(3) }));
+        assert_eq!(raft_group.log.corrupt_range(), Some(CorruptRange { from: Offset(3), to: Offset(3) }));
         assert_eq!(raft_group.log.high_watermark(), Offset(3), "nobody said that the others are committed");
     });
 }

@@ -1,7 +1,7 @@
 //! Tests of the segments on the simulated machine. Each name states a guarantee.
 
 mod bytes_on_disk;
-mod damage;
+mod corruption;
 mod handle;
 mod model;
 mod names;

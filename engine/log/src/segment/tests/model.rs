@@ -125,7 +125,7 @@ impl Life {
         read_all(backend, segments, &self.all[..self.journal.pushed], self.journal.log_start, 100_000).await;
         let mut found = Found::default();
         segments.verify(backend, &budget(), &mut found).await;
-        assert_eq!(found.damages, [], "nothing is damaged");
+        assert_eq!(found.corruptions, [], "nothing is damaged");
     }
 }
 

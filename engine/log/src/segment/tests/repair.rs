@@ -67,7 +67,7 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
     let mut before = Found::default();
     segments.verify(backend, &budget(), &mut before).await;
     let repaired = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
-    assert_eq!(repaired.is_empty(), before.damages.is_empty(), "{:?}", before.damages);
+    assert_eq!(repaired.is_empty(), before.corruptions.is_empty(), "{:?}", before.corruptions);
     let expected = outside_of(all, &repaired.lost);
     assert!(all_bytes(backend, &segments, 100_000).await == expected, "everything else is served");
     segments.sync(backend).await.expect("a sound disk");
@@ -76,7 +76,7 @@ async fn repair_and_look(backend: &MemBackend, state: &Bytes, all: &[BatchRef]) 
     assert!(all_bytes(backend, &segments, 1).await == expected, "and after a restart");
     let mut after = Found::default();
     segments.verify(backend, &budget(), &mut after).await;
-    assert_eq!((after.damages, after.lost), (vec![], vec![]), "given up ranges are no damage");
+    assert_eq!((after.corruptions, after.lost), (vec![], vec![]), "given up ranges are no damage");
     let again = segments.repair(backend, &budget(), Offset(0)).await.expect("space");
     assert!(again.is_empty(), "there is nothing left to give up: {again:?}");
 
@@ -214,16 +214,26 @@ fn a_look_after_a_failed_read_names_the_first_offset_that_cannot_be_served() {
     }
     run(&world, 3, move |backend| async move {
         let segments = restore(&state);
-        assert_eq!(segments.find_rot(&backend, &budget(), Offset(0)).await, None, "nobody has met it yet");
+        assert_eq!(
+            segments.find_corruption(&backend, &budget(), Offset(0)).await,
+            None,
+            "nobody has met it yet"
+        );
         let error =
             segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
         assert_eq!(error.code, Code::Corrupt);
-        let rot = segments.find_rot(&backend, &budget(), Offset(0)).await.expect("it is true");
-        assert_eq!((rot.from, rot.damage.position), (Offset(32), 2 * CHUNK));
-        assert_eq!(segments.find_rot(&backend, &budget(), Offset(0)).await, None, "nobody has met it since");
+        let corrupt_segment =
+            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("it is true");
+        assert_eq!((corrupt_segment.from, corrupt_segment.corruption.position), (Offset(32), 2 * CHUNK));
+        assert_eq!(
+            segments.find_corruption(&backend, &budget(), Offset(0)).await,
+            None,
+            "nobody has met it since"
+        );
         segments.read(&backend, &budget(), Offset(90), Offset(100), 1).await.expect_err("damaged");
-        let rot = segments.find_rot(&backend, &budget(), Offset(70)).await.expect("behind the log start");
-        assert_eq!(rot.from, Offset(80));
+        let corrupt_segment =
+            segments.find_corruption(&backend, &budget(), Offset(70)).await.expect("behind the log start");
+        assert_eq!(corrupt_segment.from, Offset(80));
     });
 }
 
@@ -237,7 +247,7 @@ fn a_read_that_failed_only_then_is_no_damage() {
         outside().fail_next(flumen_io::mem::DiskOp::Read, ".log");
         let error = segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect_err("failed");
         assert_eq!(error.code, Code::Corrupt);
-        assert_eq!(segments.find_rot(&backend, &budget(), Offset(0)).await, None);
+        assert_eq!(segments.find_corruption(&backend, &budget(), Offset(0)).await, None);
         segments.read(&backend, &budget(), Offset(0), Offset(30), 1).await.expect("intact");
     });
 }
@@ -255,8 +265,9 @@ fn damage_in_data_and_index_of_one_segment_costs_no_more_than_their_chunks() {
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
         segments.read(&backend, &budget(), Offset(0), Offset(10), 1).await.expect_err("no index, no read");
-        let rot = segments.find_rot(&backend, &budget(), Offset(0)).await.expect("it is true");
-        assert_eq!(rot.from, Offset(0), "without an index nothing is found");
+        let corrupt_segment =
+            segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("it is true");
+        assert_eq!(corrupt_segment.from, Offset(0), "without an index nothing is found");
         let lost = repair_and_look(&backend, &state, &all).await;
         let mut position = 0;
         let hit = all.iter().filter(|batch| {
@@ -321,17 +332,18 @@ fn damaged_records_are_written_again_exactly_where_they_lay() {
             for batch in &all {
                 let _ = segments.read(&backend, &budget(), Offset(batch.base_offset), end, 1).await;
             }
-            let rot = segments.find_rot(&backend, &budget(), Offset(0)).await.expect("something is damaged");
-            segments.note_rotten(&rot);
+            let corrupt_segment =
+                segments.find_corruption(&backend, &budget(), Offset(0)).await.expect("something is damaged");
+            segments.mark_for_rewrite(&corrupt_segment);
             while let Some((from, to)) =
-                segments.rotten(&backend, &budget(), Offset(0)).await.expect("a sound disk")
+                segments.next_rewrite_range(&backend, &budget(), Offset(0)).await.expect("a sound disk")
             {
                 let wanted = all.iter().filter(|one| one.base_offset >= from.0 && one.last_offset < to.0);
                 let some: Vec<BatchRef> = wanted.take(1 + chance.below(5) as usize).cloned().collect();
                 let reached = some.last().map_or(to, |last| Offset(last.last_offset + 1));
                 segments.rewrite(&backend, &some, reached).await.expect("they fit");
             }
-            assert!(!segments.is_rotten());
+            assert!(!segments.needs_rewrite());
             let expected: Vec<u8> = all.iter().flat_map(|batch| batch.bytes.iter().copied()).collect();
             assert!(all_bytes(&backend, &segments, 100_000).await == expected, "seed {seed}");
         });

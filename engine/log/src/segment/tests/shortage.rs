@@ -113,7 +113,7 @@ fn a_reader_without_a_descriptor_is_told_to_ask_again_and_nothing_is_taken_for_d
             let error = refused.expect_err("no file can be opened");
             assert_eq!(error.code, Code::ReadFailed, "{error}");
         }
-        assert_eq!(segments.find_rot(&backend, &budget, Offset(0)).await, None);
+        assert_eq!(segments.find_corruption(&backend, &budget, Offset(0)).await, None);
         backend.world().set_descriptors_max(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
         assert_eq!(backend.world().written(), before, "no index was made anew");
@@ -131,7 +131,7 @@ fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
         backend.world().set_faults(faults);
         let mut found = Found::default();
         segments.verify(&backend, &budget(), &mut found).await;
-        assert_eq!(found.damages, []);
+        assert_eq!(found.corruptions, []);
         assert!(found.read_bytes > 300_000, "everything was read");
     });
 }

@@ -1,7 +1,7 @@
 //! What the tests share: batches, runs of the simulated machine, small settings. Everything comes from a seed.
 
 use crate::RollLimits;
-use crate::segment::{BatchRef, OpenFiles, ReadBudget, SegmentDamage, Segments, SegmentsSpec, Visitor};
+use crate::segment::{BatchRef, OpenFiles, ReadBudget, SegmentCorruption, Segments, SegmentsSpec, Visitor};
 use bytes::Bytes;
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -137,15 +137,15 @@ pub(super) fn budget() -> ReadBudget {
 /// What a check found.
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) damages: Vec<SegmentDamage>,
+    pub(super) corruptions: Vec<SegmentCorruption>,
     pub(super) lost: Vec<(u64, u64)>,
     pub(super) gaps: Vec<(u64, u64)>,
     pub(super) read_bytes: usize,
 }
 
 impl Visitor for Found {
-    fn damaged(&mut self, damage: SegmentDamage) {
-        self.damages.push(damage);
+    fn on_corruption(&mut self, corruption: SegmentCorruption) {
+        self.corruptions.push(corruption);
     }
 
     fn lost(&mut self, from: Offset, to: Offset) {

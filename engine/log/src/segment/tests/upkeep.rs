@@ -100,7 +100,7 @@ async fn assert_whole_from_40(backend: &MemBackend, segments: &Segments<MemBacke
     read_all(backend, segments, batches, 40, 50_000).await;
     let mut found = Found::default();
     segments.verify(backend, &budget(), &mut found).await;
-    assert_eq!(found.damages, []);
+    assert_eq!(found.corruptions, []);
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl<B: IoBackend> Segments<B> {
 mod tests {
     use super::*;
     use crate::RollLimits;
-    use crate::segment::{BatchRef, OpenFiles, SegmentDamage, SegmentsSpec, Visitor};
+    use crate::segment::{BatchRef, OpenFiles, SegmentCorruption, SegmentsSpec, Visitor};
     use bytes::Bytes;
     use flumen_io::Machine;
     use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
@@ -160,8 +160,8 @@ mod tests {
     struct Intact;
 
     impl Visitor for Intact {
-        fn damaged(&mut self, damage: SegmentDamage) {
-            panic!("{damage:?}");
+        fn on_corruption(&mut self, corruption: SegmentCorruption) {
+            panic!("{corruption:?}");
         }
     }
 

@@ -47,14 +47,14 @@ impl TopicSettings {
     /// Reads what [`TopicSettings::encode`] wrote at the start of `bytes`, and tells how many bytes that was.
     /// `Unsupported` when a newer version wrote it, `InvalidRequest` when nobody did.
     pub fn decode(bytes: &[u8]) -> Result<(TopicSettings, usize)> {
-        let [version, count, rest @ ..] = bytes else { return Err(damaged()) };
+        let [version, count, rest @ ..] = bytes else { return Err(malformed()) };
         if ![VERSION, VERSION_WITH_TEXTS].contains(version) {
             return Err(newer(format!("version {version}")));
         }
         let (pairs, mut rest) =
-            <[Pair]>::ref_from_prefix_with_elems(rest, usize::from(*count)).map_err(|_| damaged())?;
+            <[Pair]>::ref_from_prefix_with_elems(rest, usize::from(*count)).map_err(|_| malformed())?;
         if !pairs.is_sorted_by(|a, b| a.number < b.number) {
-            return Err(damaged());
+            return Err(malformed());
         }
         let mut settings = TopicSettings::default();
         for pair in pairs {
@@ -78,14 +78,15 @@ impl TopicSettings {
 
     /// Takes in the texts at the start of `bytes`, and returns what follows them.
     fn restore_texts<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8]> {
-        let (&count, mut rest) = bytes.split_first().filter(|(count, _)| **count > 0).ok_or_else(damaged)?;
+        let (&count, mut rest) =
+            bytes.split_first().filter(|(count, _)| **count > 0).ok_or_else(malformed)?;
         for _ in 0..count {
-            let [number, low, high, behind @ ..] = rest else { return Err(damaged()) };
+            let [number, low, high, behind @ ..] = rest else { return Err(malformed()) };
             let len = usize::from(u16::from_le_bytes([*low, *high]));
-            let (text, behind) = behind.split_at_checked(len).ok_or_else(damaged)?;
-            let text = std::str::from_utf8(text).map_err(|_| damaged())?;
+            let (text, behind) = behind.split_at_checked(len).ok_or_else(malformed)?;
+            let text = std::str::from_utf8(text).map_err(|_| malformed())?;
             if self.texts.last_key_value().is_some_and(|(last, _)| last >= number) {
-                return Err(damaged());
+                return Err(malformed());
             }
             if !SETTINGS.iter().any(|setting| setting.number == *number && setting.is_text()) {
                 return Err(newer(format!("setting number {number}")));
@@ -104,6 +105,6 @@ fn newer(what: String) -> Error {
     )
 }
 
-fn damaged() -> Error {
+fn malformed() -> Error {
     Error::new(Code::InvalidRequest, "stored topic settings are cut or out of order")
 }

@@ -27,7 +27,7 @@ fn shard(number: u16) -> ShardReport {
     ShardReport {
         shard: ShardId(number),
         partitions: Vec::new(),
-        partitions_damaged: number.into(),
+        partitions_corrupt: number.into(),
         standing: Some(ShardStanding {
             heartbeats: 0,
             leads: 2,

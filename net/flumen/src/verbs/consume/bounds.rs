@@ -22,7 +22,7 @@ pub(super) struct Bounds {
     /// Where their last records begin, if only those are wanted.
     pub(super) starts: Offsets,
     /// One of them ends in damage.
-    pub(super) damage: Option<Error>,
+    pub(super) corruption: Option<Error>,
 }
 
 impl Bounds {
@@ -41,7 +41,7 @@ impl Bounds {
             let state = state.ok_or_else(|| wrong(Code::NotReady, "does not serve yet: try again"))?;
             let end = state.high_watermark;
             if state.state == GroupState::Damaged {
-                self.damage.get_or_insert(wrong(
+                self.corruption.get_or_insert(wrong(
                     Code::Corrupt,
                     &format!("is damaged from offset {end} on; stop the node and run `flumen check`"),
                 ));

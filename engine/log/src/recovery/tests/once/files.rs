@@ -68,7 +68,10 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
                     (&file_of(0), Offset(offset))
                 );
                 let rig = Rig::again(&backend).await;
-                assert_eq!(rig.log.damaged(), Some(Damaged { from: Offset(offset), to: Offset(offset + 1) }));
+                assert_eq!(
+                    rig.log.corrupt_range(),
+                    Some(CorruptRange { from: Offset(offset), to: Offset(offset + 1) })
+                );
                 rig.commit([]).await;
                 rig.segments().sync(&backend).await.expect("flushed");
                 if seed == 3 {
@@ -105,8 +108,8 @@ fn a_file_that_is_gone_under_its_references_keeps_no_node_from_starting() {
     });
     run(&world, 2, |backend| async move {
         assert_eq!(
-            Rig::again(&backend).await.log.damaged(),
-            Some(Damaged { from: Offset(1), to: Offset(8) })
+            Rig::again(&backend).await.log.corrupt_range(),
+            Some(CorruptRange { from: Offset(1), to: Offset(8) })
         );
     });
 }

@@ -45,7 +45,7 @@ fn closed(appends: u64) -> Closed {
     let acks = run(MemMachine::new(world.clone(), 1), main).expect("it ends");
     let images = images(&world, &spec);
     let (seen, report) = scanned(&spec, &images);
-    assert_eq!((report.damage, report.torn), (vec![], None), "an unharmed journal is whole");
+    assert_eq!((report.corruption, report.torn), (vec![], None), "an unharmed journal is whole");
     assert_eq!(seen.frames(), (1..=appends * 2).map(frame).collect::<Vec<_>>());
     assert_eq!(seen.writes.len(), acks.len(), "a write is shown for every ack");
     assert!(report.durable >= acks.last().expect("acks").lsn_end, "the mark says that all is durable");
@@ -73,7 +73,7 @@ impl Closed {
     }
 
     /// Every write is shown unharmed or reported lost; returns the numbers of the lost ones.
-    fn judge(&self, images: &[Bytes], what: &str) -> (Vec<usize>, Vec<Damage>) {
+    fn judge(&self, images: &[Bytes], what: &str) -> (Vec<usize>, Vec<JournalCorruption>) {
         let (seen, report) = scanned(&self.spec, images);
         let mut shown = seen.writes.iter().peekable();
         let mut lost = Vec::new();
@@ -82,22 +82,25 @@ impl Closed {
                 assert_eq!(frames, &write.frames, "{what}: write {number} is shown as it was written");
                 continue;
             }
-            let covers = |damage: &&Damage| damage.from <= write.start && write.end <= damage.to;
-            let damage = report.damage.iter().find(covers);
-            let damage = damage.unwrap_or_else(|| panic!("{what}: acked write {number} is lost in silence"));
-            if let DamageOwners::Known(owners) = &damage.owners {
+            let covers = |corruption: &&JournalCorruption| {
+                corruption.from <= write.start && write.end <= corruption.to
+            };
+            let corruption = report.corruption.iter().find(covers);
+            let corruption =
+                corruption.unwrap_or_else(|| panic!("{what}: acked write {number} is lost in silence"));
+            if let AffectedRaftGroups::Known(owners) = &corruption.owners {
                 assert_eq!(
-                    (damage.from, damage.to),
+                    (corruption.from, corruption.to),
                     (write.start, write.end),
                     "{what}: one write, one owner list"
                 );
-                assert_eq!(damage.position as usize, places(write).0, "{what}");
+                assert_eq!(corruption.position as usize, places(write).0, "{what}");
                 owned(owners, &write.frames, what);
             }
             lost.push(number);
         }
         assert_eq!(shown.next(), None, "{what}: nothing is shown that was not written");
-        (lost, report.damage)
+        (lost, report.corruption)
     }
 }
 
@@ -138,23 +141,31 @@ fn damage_to_any_one_byte_loses_nothing_in_silence_and_names_the_owner() {
             let mask = 1 << (byte % 8);
             let what = format!("byte {byte} of file {}", write.slot);
             let images = closed.with(write.slot, |image| image[byte] ^= mask);
-            let (lost, damage) = closed.judge(&images, &what);
+            let (lost, corruption) = closed.judge(&images, &what);
             if byte < directory {
                 // A gap of padding behind a payload may take the blow.
-                assert!(lost == [number] || (lost.is_empty() && damage.is_empty()), "{what}: lost {lost:?}");
                 assert!(
-                    damage.iter().all(|damage| matches!(damage.owners, DamageOwners::Known(_))),
+                    lost == [number] || (lost.is_empty() && corruption.is_empty()),
+                    "{what}: lost {lost:?}"
+                );
+                assert!(
+                    corruption
+                        .iter()
+                        .all(|corruption| matches!(corruption.owners, AffectedRaftGroups::Known(_))),
                     "{what}"
                 );
             } else if byte >= directory + 64 {
                 assert_eq!(
-                    (lost, damage),
+                    (lost, corruption),
                     (vec![], vec![]),
                     "{what}: a directory's payload or padding holds no data"
                 );
             } else {
                 assert_eq!(lost, [number], "{what}: without its directory a write is not proven whole");
-                assert!(damage.iter().all(|damage| damage.owners == DamageOwners::Unknown), "{what}");
+                assert!(
+                    corruption.iter().all(|corruption| corruption.owners == AffectedRaftGroups::Unknown),
+                    "{what}"
+                );
             }
         }
     }
@@ -166,14 +177,19 @@ fn the_end_of_a_file_that_the_next_one_vouches_for_is_damage_of_its_own() {
     let newest = closed.writes.last().expect("writes").slot;
     let next = closed.writes.iter().position(|write| write.slot == newest).expect("just seen");
     let (last, first) = (&closed.writes[next - 1], &closed.writes[next]);
-    let damaged = |change: &dyn Fn(&mut Vec<u8>)| -> Vec<_> {
+    let corrupt = |change: &dyn Fn(&mut Vec<u8>)| -> Vec<_> {
         let mut images = closed.with(last.slot, |image| image[places(last).0 + 70] ^= 1);
         images[newest] = closed.with(newest, |image| change(image))[newest].clone();
-        scanned(&closed.spec, &images).1.damage.iter().map(|damage| (damage.from, damage.to)).collect()
+        scanned(&closed.spec, &images)
+            .1
+            .corruption
+            .iter()
+            .map(|corruption| (corruption.from, corruption.to))
+            .collect()
     };
-    let alone = damaged(&|image| image[DATA_START as usize..].fill(0));
+    let alone = corrupt(&|image| image[DATA_START as usize..].fill(0));
     assert_eq!(alone, [(last.start, last.end)], "though nothing was written behind it");
-    let both = damaged(&|image| image[places(first).0 + 70] ^= 1);
+    let both = corrupt(&|image| image[places(first).0 + 70] ^= 1);
     assert_eq!(both, [(last.start, last.end), (first.start, first.end)]);
 }
 
@@ -181,7 +197,7 @@ fn the_end_of_a_file_that_the_next_one_vouches_for_is_damage_of_its_own() {
 fn a_directory_that_alone_is_damaged_is_counted() {
     let closed = closed(3);
     let (_, directory, _) = places(&closed.writes[0]);
-    let counted = |images: &[Bytes]| scanned(&closed.spec, images).1.directories_damaged;
+    let counted = |images: &[Bytes]| scanned(&closed.spec, images).1.corrupt_directories;
     assert_eq!(counted(&closed.images), 0);
     assert_eq!(counted(&closed.with(0, |image| image[directory + 70] ^= 1)), 1);
 }
@@ -220,12 +236,12 @@ fn the_loss_of_both_headers_of_a_file_is_damage_to_all_it_held() {
     assert!(newest >= 2);
     for slot in 0..=newest {
         let images = closed.with(slot, |image| image[..DATA_START as usize].fill(0xee));
-        let (lost, damage) = closed.judge(&images, &format!("headers of file {slot}"));
+        let (lost, corruption) = closed.judge(&images, &format!("headers of file {slot}"));
         let held: Vec<_> =
             (0..closed.writes.len()).filter(|&write| closed.writes[write].slot == slot).collect();
         assert_eq!(lost, held);
-        assert!(damage.iter().all(|damage| damage.owners == DamageOwners::Unknown));
-        assert!(damage[0].what.contains(&format!("number {}", slot + 1)), "{}", damage[0].what);
+        assert!(corruption.iter().all(|corruption| corruption.owners == AffectedRaftGroups::Unknown));
+        assert!(corruption[0].what.contains(&format!("number {}", slot + 1)), "{}", corruption[0].what);
     }
 }
 
@@ -238,14 +254,14 @@ fn a_file_cut_at_any_byte_is_damage_from_there_on() {
         let left = if slot == newest { HEADER_BYTES } else { 0 };
         for len in left..closed.spec.file_bytes as usize {
             let what = format!("file {slot} cut at {len}");
-            let (lost, damage) = closed.judge(&closed.with(slot, |image| image.truncate(len)), &what);
+            let (lost, corruption) = closed.judge(&closed.with(slot, |image| image.truncate(len)), &what);
             // The second half of a directory's header is zero, as is what is cut off.
             let gone = |write: &Write| write.slot == slot && places(write).1 + 32 > len;
             let expected: Vec<_> =
                 (0..closed.writes.len()).filter(|&write| gone(&closed.writes[write])).collect();
             assert_eq!(lost, expected, "{what}");
             let short = slot == newest && len + BLOCK_BYTES <= closed.spec.file_bytes as usize;
-            assert!(!damage.is_empty() || !short, "{what}: a short file is never taken for whole");
+            assert!(!corruption.is_empty() || !short, "{what}: a short file is never taken for whole");
         }
     }
 }
@@ -312,7 +328,7 @@ proptest! {
     #[test]
     fn a_scan_of_any_bytes_ends_and_believes_nothing(data in vec(any::<u8>(), 0..40_000)) {
         let report = fuzz_scan_file(&data);
-        prop_assert_eq!((report.writes, report.damage), (0, vec![]));
+        prop_assert_eq!((report.writes, report.corruption), (0, vec![]));
     }
 
     #[test]
@@ -383,10 +399,10 @@ fn stays_reported(closed_journal: &Closed) {
         journal.close();
         writer.await.expect("nothing failed");
         let released = scan(&backend, &main_spec, &mut Seen::default()).await.expect("readable");
-        (again.damage, released.damage)
+        (again.corruption, released.corruption)
     };
     let (again, released) = run(MemMachine::new(world, 9), main).expect("it ends");
-    assert_eq!(again, before.damage);
+    assert_eq!(again, before.corruption);
     assert_eq!(released, []);
 }
 

@@ -64,9 +64,9 @@ fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
                 outside().corrupt(&path, position, 1 << (position % 8)).expect("there");
                 let mut found = Found::default();
                 restore(&state).verify(&backend, &budget(), &mut found).await;
-                let damage = &found.damages[0];
-                let near = damage.position <= position && position < damage.position + 65_536;
-                assert!(damage.file == path && near, "{position} of {}: {damage:?}", path.display());
+                let corruption = &found.corruptions[0];
+                let near = corruption.position <= position && position < corruption.position + 65_536;
+                assert!(corruption.file == path && near, "{position} of {}: {corruption:?}", path.display());
                 let is_index = path == file(0, "idx");
                 assert_eq!(found.lost, if is_index { vec![] } else { vec![(0, 4)] });
                 let flip_back = || outside().corrupt(&path, position, 1 << (position % 8)).expect("there");
@@ -86,7 +86,7 @@ fn rot_in_any_byte_of_a_sealed_segment_is_reported_and_never_served() {
                     flip_back();
                 }
                 let (errors, found) = look_on(&backend, &state, &all).await;
-                assert_eq!((errors, found.damages), (vec![], vec![]), "{position} of {}", path.display());
+                assert_eq!((errors, found.corruptions), (vec![], vec![]), "{position} of {}", path.display());
             }
         }
     });
@@ -103,8 +103,8 @@ fn rot_in_the_active_segment_is_reported_and_never_served() {
         let (errors, found) = look(&world, &state, &all);
         assert!(!errors.is_empty() && errors.iter().all(|error| error.code == Code::Corrupt), "{position}");
         assert!(errors.len() < all.len(), "the other chunks are served");
-        assert_eq!(found.damages.len(), 1, "{position}: {:?}", found.damages);
-        assert_eq!(found.damages[0].position, position / 65_536 * 65_536);
+        assert_eq!(found.corruptions.len(), 1, "{position}: {:?}", found.corruptions);
+        assert_eq!(found.corruptions[0].position, position / 65_536 * 65_536);
         world.corrupt(file(0, "log"), position, 1).expect("there");
     }
 }
@@ -122,8 +122,8 @@ fn damage_in_one_chunk_leaves_the_others_readable() {
         Some(start < 4 * 65_536 && *end > 3 * 65_536)
     });
     assert_eq!(errors.len(), hit.filter(|&hit| hit).count(), "exactly the batches that touch the chunk");
-    assert_eq!(found.damages.len(), 1, "{:?}", found.damages);
-    assert_eq!(found.damages[0].position, 3 * 65_536);
+    assert_eq!(found.corruptions.len(), 1, "{:?}", found.corruptions);
+    assert_eq!(found.corruptions[0].position, 3 * 65_536);
     let message = &errors[0].message;
     assert!(message.contains(".log at byte 196608"), "{message}");
 }
@@ -160,7 +160,10 @@ fn a_missing_or_short_file_is_damage_with_its_name_and_others_are_unharmed() {
             None => remove(&world, &path),
         }
         let (errors, found) = look(&world, &state, &all);
-        assert!(!found.damages.is_empty() && found.damages.iter().all(|damage| damage.file == path));
+        assert!(
+            !found.corruptions.is_empty()
+                && found.corruptions.iter().all(|corruption| corruption.file == path)
+        );
         assert!(
             !errors.is_empty()
                 && errors.iter().all(|e| e.code == Code::Corrupt && e.message.contains("21.log"))
@@ -195,7 +198,7 @@ fn a_missing_index_of_a_sealed_segment_is_rebuilt_from_the_batches() {
     assert!(indexes.len() > 2);
     indexes.iter().for_each(|path| remove(&world, path));
     let (errors, found) = look(&world, &state, &all);
-    assert_eq!((errors, found.damages), (vec![], vec![]));
+    assert_eq!((errors, found.corruptions), (vec![], vec![]));
     assert_eq!(world.files(), before, "the indexes are there again, as large as before");
     world.crash(5);
     assert_eq!(world.files(), before, "durably");
@@ -211,7 +214,7 @@ fn an_index_is_not_rebuilt_from_batches_that_are_damaged() {
     let second = all[0].bytes.len() as u64;
     world.corrupt(file(0, "log"), second + 4, 0x40).expect("there");
     let (errors, found) = look(&world, &state, &all);
-    assert!(!errors.is_empty() && !found.damages.is_empty());
+    assert!(!errors.is_empty() && !found.corruptions.is_empty());
     assert!(errors[0].message.contains(&format!(".log at byte {second}")), "{}", errors[0].message);
 }
 
@@ -237,8 +240,12 @@ fn a_missing_active_file_harms_no_later_batch() {
             assert_eq!(lost.code, Code::Corrupt);
             let mut found = Found::default();
             segments.verify(&backend, &budget(), &mut found).await;
-            assert!(found.damages.iter().all(|damage| damage.file == file(0, "log")), "{:?}", found.damages);
-            assert!(!found.damages.is_empty(), "{what}");
+            assert!(
+                found.corruptions.iter().all(|corruption| corruption.file == file(0, "log")),
+                "{:?}",
+                found.corruptions
+            );
+            assert!(!found.corruptions.is_empty(), "{what}");
         });
     }
 }
@@ -257,7 +264,10 @@ fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() 
             let segments = restore(&state);
             let mut found = Found::default();
             segments.verify(&backend, &budget(), &mut found).await;
-            assert!(found.damages.iter().all(|damage| damage.in_index) && !found.damages.is_empty());
+            assert!(
+                found.corruptions.iter().all(|corruption| corruption.in_index)
+                    && !found.corruptions.is_empty()
+            );
             assert!(segments.state().active.is_some());
             read_all(&backend, &segments, &all, 0, 300_000).await;
             assert!(segments.state().active.is_none(), "it was sealed for the index");
@@ -269,7 +279,7 @@ fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() 
             read_all(&backend, &segments, &all, 0, 300_000).await;
             let mut found = Found::default();
             segments.verify(&backend, &budget(), &mut found).await;
-            assert_eq!((found.damages, found.lost), (vec![], vec![]));
+            assert_eq!((found.corruptions, found.lost), (vec![], vec![]));
         });
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Readers have everything again so long after damage is found, and the damaged replica is whole.
 const SERVED_WITHIN: Duration = Duration::from_secs(3);
-const MENDED_WITHIN: Duration = Duration::from_secs(5);
+const REPAIRED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A topic with a few segments on every disk.
 async fn stored(cluster: &Cluster) -> Arc<Topic> {
@@ -33,7 +33,7 @@ fn log_on(cluster: &Cluster, topic: &Topic, node: usize) -> Rc<RaftGroupLog<MemB
 }
 
 /// Flips bits of what a node has stored, and has it forget what is in memory.
-async fn rot(cluster: &Cluster, topic: &Topic, node: usize) {
+async fn corrupt(cluster: &Cluster, topic: &Topic, node: usize) {
     let (log, shard) = (log_on(cluster, topic, node), cluster.wire.shard(node).unwrap());
     shard.log().checkpoint(&log, &*shard).await.unwrap();
     let disk = cluster.nodes[node].machine.world();
@@ -61,14 +61,14 @@ async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
     }
 }
 
-async fn is_mended(cluster: &Cluster, topic: &Topic, node: usize) {
+async fn await_repair(cluster: &Cluster, topic: &Topic, node: usize) {
     let log = log_on(cluster, topic, node);
-    let mended = async {
+    let repaired = async {
         while !log.is_whole() {
             cluster.sleep(1, 10).await;
         }
     };
-    assert!(timeout(&cluster.luck.0, MENDED_WITHIN, mended).await.is_ok(), "it is still damaged");
+    assert!(timeout(&cluster.luck.0, REPAIRED_WITHIN, repaired).await.is_ok(), "it is still damaged");
 }
 
 #[test]
@@ -77,16 +77,16 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
         let topic = stored(&cluster).await;
         let leader = cluster.leader(&topic, 0).await;
         let end = log_on(&cluster, &topic, leader).high_watermark();
-        rot(&cluster, &topic, leader).await;
+        corrupt(&cluster, &topic, leader).await;
         let all = read_all(&cluster, &topic, end);
         let read = timeout(&cluster.luck.0, SERVED_WITHIN, all).await;
         assert!(read.is_ok(), "nobody gives records that two disks have");
-        is_mended(&cluster, &topic, leader).await;
+        await_repair(&cluster, &topic, leader).await;
         // Whoever meets damage leads no more, and does not learn of that in other segments.
         for _ in 0..3 {
             cluster.have_lead(&topic, leader).await;
             read_all(&cluster, &topic, end).await;
-            is_mended(&cluster, &topic, leader).await;
+            await_repair(&cluster, &topic, leader).await;
         }
         let log = cluster.equal_log(topic.partitions[0].raft_group).await;
         assert_eq!(Batches::new(&log).count(), 40);
@@ -97,20 +97,20 @@ fn a_leader_whose_records_rot_hands_over_and_gets_them_back() {
 fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
-        let (raft_group, damaged) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
-        let end = log_on(&cluster, &topic, damaged).high_watermark();
+        let (raft_group, corrupt_node) = (topic.partitions[0].raft_group, cluster.leader(&topic, 0).await);
+        let end = log_on(&cluster, &topic, corrupt_node).high_watermark();
         cluster.wire.hold_records(true);
-        rot(&cluster, &topic, damaged).await;
+        corrupt(&cluster, &topic, corrupt_node).await;
         read_all(&cluster, &topic, end).await;
-        if log_on(&cluster, &topic, damaged).is_whole() {
+        if log_on(&cluster, &topic, corrupt_node).is_whole() {
             // What has rotted was no record.
             return;
         }
         // The next leader goes, too: of the two that are left one is damaged.
-        let next = cluster.leader_but(&topic, 0, damaged).await;
+        let next = cluster.leader_but(&topic, 0, corrupt_node).await;
         cluster.wire.cut(next, true, true);
-        let shard = cluster.wire.shard(damaged).unwrap();
-        let third = (0..NODES).find(|node| ![next, damaged].contains(node)).unwrap();
+        let shard = cluster.wire.shard(corrupt_node).unwrap();
+        let third = (0..NODES).find(|node| ![next, corrupt_node].contains(node)).unwrap();
         let third = cluster.wire.shard(third).unwrap();
         let began = cluster.now();
         while !third.partition(raft_group).unwrap().is_serving() {
@@ -123,7 +123,7 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         }
         cluster.wire.heal();
         cluster.wire.hold_records(false);
-        is_mended(&cluster, &topic, damaged).await;
+        await_repair(&cluster, &topic, corrupt_node).await;
     });
 }
 
@@ -133,12 +133,12 @@ fn replicas_that_are_all_damaged_in_other_places_mend_each_other() {
         let topic = stored(&cluster).await;
         let end = log_on(&cluster, &topic, 0).high_watermark();
         for node in 0..NODES {
-            rot(&cluster, &topic, node).await;
+            corrupt(&cluster, &topic, node).await;
         }
         let all = read_all(&cluster, &topic, end);
         assert!(timeout(&cluster.luck.0, Duration::from_secs(20), all).await.is_ok(), "some record is lost");
         for node in 0..NODES {
-            is_mended(&cluster, &topic, node).await;
+            await_repair(&cluster, &topic, node).await;
         }
     });
 }
@@ -148,7 +148,7 @@ fn rot_that_nobody_reads_is_found_and_mended_on_leaders_and_followers() {
     some(5, |cluster| async move {
         let topic = stored(&cluster).await;
         let node = cluster.luck.draw(|luck| luck as usize % NODES);
-        rot(&cluster, &topic, node).await;
+        corrupt(&cluster, &topic, node).await;
         let shard = cluster.wire.shard(node).unwrap();
         drop(shard.backend().spawn(shard.clone().run_scrubber()));
         cluster.sleep(8_000, 8_001).await;

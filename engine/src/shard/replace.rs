@@ -9,27 +9,27 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A leader that counted on a damaged replica for its majority has stepped down after this long.
-const STEPS_DOWN_WITHIN: Duration = Duration::from_secs(4);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(4);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: IoBackend> Shard<B> {
     /// Wishes for a new replica in the place of each that the start has found damaged, as soon as the others have a leader.
-    pub(crate) async fn renew_damaged(self: Rc<Self>, wish: impl Fn(Command)) {
-        let mut damaged = self.partitions();
-        damaged.retain(|one| one.driver.borrow().is_none() && !one.others().is_empty());
-        if damaged.is_empty() {
+    pub(crate) async fn replace_corrupt_replicas(self: Rc<Self>, propose: impl Fn(Command)) {
+        let mut corrupt = self.partitions();
+        corrupt.retain(|one| one.driver.borrow().is_none() && !one.others().is_empty());
+        if corrupt.is_empty() {
             return;
         }
-        self.backend.sleep(STEPS_DOWN_WITHIN).await;
+        self.backend.sleep(STEP_DOWN_TIMEOUT).await;
         let features = Feature::RenewedReplicas as u64;
-        wish(Command::FinalizeFeatures { features });
-        while !damaged.is_empty() && !self.closing.get() {
+        propose(Command::FinalizeFeatures { features });
+        while !corrupt.is_empty() && !self.closing.get() {
             self.copies.led_elsewhere.take();
-            self.backend.sleep(LOOK_EVERY).await;
+            self.backend.sleep(CHECK_INTERVAL).await;
             let (led, is_known) = (self.copies.led_elsewhere.take(), self.view().features() & features != 0);
-            damaged.retain(|one| !one.closed.get());
-            for partition in damaged.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
-                wish(Command::RenewReplica {
+            corrupt.retain(|one| !one.closed.get());
+            for partition in corrupt.extract_if(.., |one| is_known && led.contains(&one.raft_group())) {
+                propose(Command::RenewReplica {
                     raft_group: partition.raft_group(),
                     replica: partition.log.state().replica,
                 });

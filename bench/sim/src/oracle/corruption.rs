@@ -12,22 +12,22 @@ pub enum Health {
     #[default]
     Whole,
     /// It is damaged: by its description, or by the refusal of a read.
-    Damaged(String),
+    Corrupt(String),
     /// It could not be read, and the node did not say that it is damaged.
     Unreadable(String),
 }
 
 impl Health {
     /// Whether the node says that it is damaged.
-    pub fn is_damaged(&self) -> bool {
-        matches!(self, Health::Damaged(_))
+    pub fn is_corrupt(&self) -> bool {
+        matches!(self, Health::Corrupt(_))
     }
 }
 
 /// A partition was read as far as it went.
 pub(super) fn judge(part: &mut Part, whole: &Whole, findings: &mut Findings) {
     match &whole.health {
-        Health::Damaged(_) => part.damaged = true,
+        Health::Corrupt(_) => part.corrupt = true,
         Health::Unreadable(why) => {
             let what =
                 format!("{} cannot be read at {}, and is not called damaged: {why}", part.key, whole.read_to);
