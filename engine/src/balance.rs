@@ -70,7 +70,7 @@ pub async fn plan(view: &MetadataView, facts: &Facts, pause: &impl AsyncFn()) ->
         }
     }
     let mut steps = layout.steps(pause).await;
-    steps.sort_by_key(|step| step.from.iter().filter(|(node, _)| !layout.node(*node).away).count());
+    steps.sort_by_key(|step| step.from.iter().filter(|(node, _)| !layout.node(*node).offline).count());
     steps
 }
 
@@ -86,7 +86,7 @@ async fn each(parts: usize, pause: &impl AsyncFn(), mut work: impl FnMut(usize))
 impl Facts {
     /// Whether a node can take a replica now.
     fn takes(&self, node: &Node) -> bool {
-        node.counts() && !node.away && !self.full.contains(&node.id)
+        node.counts() && !node.offline && !self.full.contains(&node.id)
     }
 
     /// Whether it shall have its share of replicas and leaderships too.
@@ -117,13 +117,13 @@ fn objection(node: &Node, dead: &BTreeSet<NodeId>) -> Objection {
 /// Who shall vote in the state groups, by number: three from three nodes on, in different racks where there are such; else one.
 pub fn voters(view: &MetadataView, dead: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let mut able: Vec<&Node> =
-        view.nodes().iter().filter(|node| node.votes || (node.counts() && !node.away)).collect();
+        view.nodes().iter().filter(|node| node.votes || (node.counts() && !node.offline)).collect();
     let count = if view.size().min(able.len()) >= REPLICAS_MAX { REPLICAS_MAX } else { 1 };
     let mut chosen: Vec<&Node> = Vec::new();
     while chosen.len() < count {
         let rank = |node: &Node| {
             let beside = chosen.iter().filter(|other| node.shares_rack(other)).count();
-            (objection(node, dead), beside, !node.votes, node.away)
+            (objection(node, dead), beside, !node.votes, node.offline)
         };
         let Some(best) = (0..able.len()).min_by_key(|at| rank(able[*at])) else { break };
         chosen.push(able.remove(best));

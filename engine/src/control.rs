@@ -2,8 +2,8 @@
 //! nothing itself: the machines of metadata and positions do, from committed commands. What it adds is the word to
 //! the other shards: a change is answered when every shard has followed it.
 
-mod away;
 mod features;
+mod liveness;
 mod topics;
 
 use crate::groups::Desk;
@@ -368,7 +368,7 @@ impl<B: IoBackend> Shard<B> {
         control.all_follow(version, &self.closing).await?;
         self.begin_groups();
         let this = self.clone();
-        drop(self.backend.spawn(async move { this.note_who_is_away().await }));
+        drop(self.backend.spawn(async move { this.monitor_nodes().await }));
         Ok(())
     }
 

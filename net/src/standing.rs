@@ -72,7 +72,7 @@ fn in_cluster<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
 
 /// What shard 0 knows of all nodes.
 fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
-    let standing = view.standing(|node| view.node(node).is_some_and(|node| !node.away));
+    let standing = view.standing(|node| view.node(node).is_some_and(|node| !node.offline));
     let by_node = |counts: &BTreeMap<NodeId, usize>| {
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))
     };
@@ -104,7 +104,7 @@ fn of_node(node: &Node, replicas: usize) -> Value {
     let addresses = node.addresses.as_ref();
     json!({
         "node": node.id.0,
-        "away": node.away,
+        "away": node.offline,
         "state": format!("{:?}", node.state).to_lowercase(),
         "rack": node.rack,
         "replicas": replicas,

@@ -41,7 +41,7 @@ impl Layout<'_> {
         let stays_alone = part.is_default && !self.facts.grows && places.len() == 1;
         let wanted = if part.partition.is_single || stays_alone { 1 } else { most };
         if places.len() > wanted {
-            places.sort_by_key(|place| (self.objection(*place), self.node(place.0).away));
+            places.sort_by_key(|place| (self.objection(*place), self.node(place.0).offline));
             places.truncate(wanted);
         }
         for at in 0..places.len() {

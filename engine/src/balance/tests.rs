@@ -74,7 +74,7 @@ impl Cluster {
             Reshape::Join(Join { member: member(node, shards), peers: address(node), takes_share: true })
                 .into(),
         );
-        self.run(Command::SetAway { node: NodeId(node), away: false });
+        self.run(Command::SetOffline { node: NodeId(node), offline: false });
         self.put_in_rack(node, "");
     }
 
@@ -198,7 +198,7 @@ fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
     let mut group = Cluster::with_moves(4, 1);
     (1..=4).for_each(|node| group.put_in_rack(node, node.min(3)));
     group.fill(1, 20);
-    group.run(Command::SetAway { node: NodeId(1), away: true });
+    group.run(Command::SetOffline { node: NodeId(1), offline: true });
     assert_eq!(group.carry_out(&group.facts(false, None)), 0, "it may be back in a moment");
     let dead = Facts { dead: [NodeId(1)].into(), ..group.facts(false, None) };
     assert_eq!(
@@ -208,7 +208,7 @@ fn a_dead_rack_is_made_good_in_the_others_and_gets_everything_back() {
     );
     assert_eq!((group.carry_out(&dead), group.held()), (20, vec![20; 3]));
     assert_eq!(voters(&group.machine.view(), &dead.dead), [2, 3, 4].map(NodeId));
-    group.run(Command::SetAway { node: NodeId(1), away: false });
+    group.run(Command::SetOffline { node: NodeId(1), offline: false });
     assert_eq!((group.carry_out(&group.facts(true, None)), group.held()), (20, vec![20, 20, 10, 10]));
 }
 

@@ -39,7 +39,7 @@ impl<B: IoBackend> Control<B> {
     fn check_readers<'a>(&self, nodes: impl Iterator<Item = &'a Node>, features: u64) -> Result<()> {
         let (mut older, mut silent) = (Vec::new(), Vec::new());
         for node in nodes.filter(|node| node.id != self.node && node.state != NodeState::Lost) {
-            match self.features_of(node.id).filter(|_| !node.away) {
+            match self.features_of(node.id).filter(|_| !node.offline) {
                 Some(known) if features & !known == 0 => {}
                 Some(_) => older.push(node.id),
                 None => silent.push(node.id),
@@ -93,7 +93,7 @@ impl<B: IoBackend> Shard<B> {
         if features != 0 {
             // Nothing depends on one that is away with nothing: it may be a disk that is long gone.
             let matters = |node: &&Node| {
-                !node.away || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
+                !node.offline || node.votes || view.partitions().any(|one| one.on(node.id).is_some())
             };
             control.check_readers(view.nodes().iter().filter(matters), features)?;
             self.command(&Command::FinalizeFeatures { features }).await?;
@@ -134,11 +134,11 @@ impl<B: IoBackend> Shard<B> {
                 replaces || control.features_of(node.id).is_some_and(|known| known & features != 0)
             };
             control.check_readers(
-                view.nodes().iter().filter(|node| !(node.away && is_passed(node))),
+                view.nodes().iter().filter(|node| !(node.offline && is_passed(node))),
                 features,
             )?;
             self.command(&Command::FinalizeFeatures { features }).await?;
-            if view.nodes().iter().any(|node| node.away) {
+            if view.nodes().iter().any(|node| node.offline) {
                 self.backend.sleep(SHUT_OUT_WITHIN).await;
             }
         }

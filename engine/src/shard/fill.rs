@@ -78,7 +78,7 @@ impl<B: IoBackend> Shard<B> {
     /// The move that brings a group's replica here, unless it makes good the loss of another one.
     fn errand<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
         let moving = view.partition(raft_group)?.1.moving.as_deref()?;
-        (!moving.before.contains(&(self.node, self.id)) && !view.is_any_away(&moving.before))
+        (!moving.before.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.before))
             .then_some(moving)
     }
 
@@ -209,7 +209,7 @@ impl<B: IoBackend> Shard<B> {
         let moving = view.partition(partition.raft_group()).and_then(|(_, placed)| placed.moving.as_ref());
         others.sort_by_key(|place| {
             (
-                view.node(place.0).is_some_and(|node| node.away),
+                view.node(place.0).is_some_and(|node| node.offline),
                 moving.is_some_and(|moving| !moving.before.contains(place)),
             )
         });

@@ -2,7 +2,7 @@
 //! go through a wire that drops, delays, reorders and cuts, all by a seed.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::print_stderr)]
 
-mod away;
+mod catch_up;
 mod cluster;
 mod corruption;
 mod judge;

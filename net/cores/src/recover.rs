@@ -96,7 +96,7 @@ impl<B: IoBackend> Router<B> {
         self.commit(Command::AllocateProducers { count: PRODUCERS_PASSED }).await?;
         let lost = || lost.iter().copied().filter(|node| !view.is_removed(*node));
         // All are away before any is lost: the feature for that waits for whoever is not.
-        let away = lost().map(|node| Command::SetAway { node, away: true });
+        let away = lost().map(|node| Command::SetOffline { node, offline: true });
         for command in away.chain(lost().map(|node| Command::SetNodeState { node, state: NodeState::Lost })) {
             self.commit(command).await?;
         }

@@ -37,7 +37,7 @@ impl Situation {
     /// A node that is away for now: a balance without it would have to be made again.
     fn awaited(&self) -> Option<&Node> {
         self.nodes.iter().find(|node| {
-            (node.away || node.is_arriving())
+            (node.offline || node.is_arriving())
                 && node.state == NodeState::Active
                 && !self.dead.contains(&node.id)
         })
@@ -47,7 +47,7 @@ impl Situation {
 /// What a controller keeps for as long as it is one.
 #[derive(Default)]
 struct Memory {
-    away_since: BTreeMap<NodeId, Mono>,
+    offline_since: BTreeMap<NodeId, Mono>,
     situation: Situation,
     since: Mono,
     steps: VecDeque<Step>,
@@ -98,7 +98,7 @@ impl<B: IoBackend> Steward<B> {
 
     /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
     async fn survey(&mut self, view: &MetadataView, survey: Survey) -> Surveyed {
-        let found = self.router.survey(view.nodes().iter().filter(|node| !node.away), survey).await;
+        let found = self.router.survey(view.nodes().iter().filter(|node| !node.offline), survey).await;
         let (memory, full) = (&mut self.memory, found.full());
         if memory.full != full {
             memory
@@ -143,9 +143,10 @@ impl<B: IoBackend> Steward<B> {
     async fn look_at_nodes(&mut self, view: &MetadataView) -> Result<()> {
         let (now, limits, memory) =
             (self.router.backend().now(), self.desk.shard().limits(), &mut self.memory);
-        let away = view.nodes().iter().filter(|node| node.away);
-        memory.away_since =
-            away.map(|node| (node.id, memory.away_since.get(&node.id).copied().unwrap_or(now))).collect();
+        let offline = view.nodes().iter().filter(|node| node.offline);
+        memory.offline_since = offline
+            .map(|node| (node.id, memory.offline_since.get(&node.id).copied().unwrap_or(now)))
+            .collect();
         let is_long =
             |since: Mono| (1..=now.since(since).as_millis() as u64).contains(&limits.replace_after_ms);
         // Its machine has joined again with an empty disk.
@@ -155,9 +156,10 @@ impl<B: IoBackend> Steward<B> {
                 && view
                     .nodes()
                     .iter()
-                    .any(|other| !other.away && other.counts() && other.peer_address() == address)
+                    .any(|other| !other.offline && other.counts() && other.peer_address() == address)
         };
-        let dead = memory.away_since.iter().filter(|(node, since)| is_long(**since) || is_succeeded(**node));
+        let dead =
+            memory.offline_since.iter().filter(|(node, since)| is_long(**since) || is_succeeded(**node));
         let dead: BTreeSet<NodeId> = dead.map(|(node, _)| *node).collect();
         let old = &memory.situation;
         if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket()) {
@@ -171,12 +173,14 @@ impl<B: IoBackend> Steward<B> {
         }
         // A controller before this one may have emptied it.
         let was_emptied = |id| old.dead.contains(&id) || view.partitions().all(|one| one.on(id).is_none());
-        let is_there = |id| view.node(id).is_some_and(|node| !node.away);
-        let is_back =
-            old.nodes.iter().any(|was| was.away && was.counts() && is_there(was.id) && was_emptied(was.id));
+        let is_there = |id| view.node(id).is_some_and(|node| !node.offline);
+        let is_back = old
+            .nodes
+            .iter()
+            .any(|was| was.offline && was.counts() && is_there(was.id) && was_emptied(was.id));
         let situation = Situation { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
         *memory = Memory {
-            away_since: std::mem::take(&mut memory.away_since),
+            offline_since: std::mem::take(&mut memory.offline_since),
             situation,
             since: now,
             ..Memory::default()
@@ -240,7 +244,7 @@ impl<B: IoBackend> Steward<B> {
             let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
             let to = one.places();
             if !budget::receivers(before, &to)
-                .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.away))
+                .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.offline))
             {
                 budget.take(before, &to, bytes_left(one, found));
             }

@@ -132,14 +132,14 @@ impl Node {
             }];
         }
         let view = view(&self.shards);
-        let is_cut_off = self.away || (has_controller && !view.is_null() && view["controller"].is_null());
+        let is_isolated = self.away || (has_controller && !view.is_null() && view["controller"].is_null());
         let corrupt = total(&self.shards, "/partitions_damaged");
         let to_copy = match self.records_missing {
             0 => String::new(),
             records => format!(", with {} left to copy", counted(records, "record")),
         };
         let problems = [
-            is_cut_off.then(|| "runs, but has no contact with the controller".to_owned()),
+            is_isolated.then(|| "runs, but has no contact with the controller".to_owned()),
             (self.out_of_sync > 0)
                 .then(|| format!("has {} out of sync{to_copy}", counted(self.out_of_sync, "replica"))),
             self.full.then(|| "has a full disk: free some space".to_owned()),

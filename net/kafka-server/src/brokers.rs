@@ -184,7 +184,7 @@ fn id_of(node: NodeId) -> i32 {
 /// answer without brokers.
 fn of_cluster(setup: &Setup, listener: usize, view: &MetadataView, leaders: &Leaders) -> Vec<Broker> {
     // A node that the controller cannot reach may still lead partitions, and clients need its address.
-    let others = view.nodes().iter().filter(|node| !node.away || leaders.leads_any(node.id));
+    let others = view.nodes().iter().filter(|node| !node.offline || leaders.leads_any(node.id));
     let others = others.filter(|node| node.id != setup.node);
     let others = others.filter_map(|node| {
         let at = node.addresses.as_ref()?.kafka.get(listener)?;

@@ -118,7 +118,7 @@ impl<B: IoBackend> InquiryHandler<B> {
             return Err(Error::new(Code::NotReady, "the node there is still starting"));
         }
         let is_elsewhere = view.node(id).is_some_and(|node| {
-            node.directory == who.directory && node.away && node.peer_address() != Some(&address)
+            node.directory == who.directory && node.offline && node.peer_address() != Some(&address)
         });
         let member =
             Member { id, directory: who.directory, shards: who.shards, batch_bytes_max: who.batch_bytes_max };
@@ -253,7 +253,7 @@ impl<B: IoBackend> Inquirer<B> {
         let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());
         let is_led = shard.leader_of(RaftGroupId::METADATA).is_some() && !doubts && !has_moved;
         // Those who are away may have given this node up, and gone on.
-        let others = view.nodes().iter().filter(|node| node.id != me && (!is_led || node.away));
+        let others = view.nodes().iter().filter(|node| node.id != me && (!is_led || node.offline));
         let is_new = view.nodes().len() == 1 && turn < 2 * cluster.join.len();
         let hints = self.hints.borrow();
         let seeds = cluster.join.iter().filter(|_| !is_led || is_new);

@@ -62,7 +62,7 @@ fn metadata() -> Vec<Seed> {
         ("cluster-features", Command::FinalizeFeatures { features: FEATURE_CLUSTER }),
         ("cluster-announce", Command::Announce(announcement())),
         ("cluster-drain", Command::SetNodeState { node: NodeId(2), state: NodeState::Draining }),
-        ("cluster-away", Command::SetAway { node: NodeId(2), away: true }),
+        ("cluster-away", Command::SetOffline { node: NodeId(2), offline: true }),
         (
             "cluster-replaced",
             Command::ReplaceNode(Member { directory: Uuid::from_u128(99), ..cluster().members[1] }),

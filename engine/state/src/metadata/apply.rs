@@ -41,7 +41,7 @@ impl Metadata {
             Command::FinalizeFeatures { features } => Ok(self.finalize_features(*features)),
             Command::Announce(said) => self.announce(said),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
-            Command::SetAway { node, away } => self.set_away(*node, *away),
+            Command::SetOffline { node, offline } => self.set_offline(*node, *offline),
             Command::ReplaceNode(new) => self.replace_node(new),
             Command::Refilled { node, directory } => self.refilled(*node, *directory),
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),

@@ -70,11 +70,11 @@ pub enum Command {
         state: NodeState,
     },
     /// The controller has not heard from a node for some time, or hears from it again.
-    SetAway {
+    SetOffline {
         /// The node.
         node: NodeId,
         /// Whether it is silent.
-        away: bool,
+        offline: bool,
     },
     /// Another directory takes the number of a node over whose disk is lost. Repeating it changes nothing.
     ReplaceNode(Member),
@@ -255,9 +255,9 @@ impl Command {
                 out.put_u32_le(node.0);
                 out.put_u8(*state as u8);
             }
-            Command::SetAway { node, away } => {
+            Command::SetOffline { node, offline } => {
                 out.put_u32_le(node.0);
-                out.put_u8((*away).into());
+                out.put_u8((*offline).into());
             }
             Command::Reshape(reshape) => reshape.put(&mut out),
             Command::ReplaceNode(member) => put_member(&mut out, member),
@@ -303,7 +303,7 @@ impl Command {
             (10, 1) => {
                 Command::SetNodeState { node: NodeId(reader.u32()?), state: NodeState::read(&mut reader)? }
             }
-            (11, 1) => Command::SetAway { node: NodeId(reader.u32()?), away: read_flag(&mut reader)? },
+            (11, 1) => Command::SetOffline { node: NodeId(reader.u32()?), offline: read_flag(&mut reader)? },
             (12, 1) => Command::ReplaceNode(read_member(&mut reader)?),
             (13, 1) => Command::Refilled { node: NodeId(reader.u32()?), directory: reader.uuid()? },
             (14, 1) => Command::RenewReplica {
@@ -343,7 +343,7 @@ impl Command {
             Command::FinalizeFeatures { .. } => 8,
             Command::Announce(_) => 9,
             Command::SetNodeState { .. } => 10,
-            Command::SetAway { .. } => 11,
+            Command::SetOffline { .. } => 11,
             Command::ReplaceNode(_) => 12,
             Command::Refilled { .. } => 13,
             Command::RenewReplica { .. } => 14,

@@ -26,7 +26,7 @@ pub struct Node {
     /// Whether it takes new replicas.
     pub state: NodeState,
     /// It does not answer the others: nobody is sent there, and new partitions go elsewhere where they can.
-    pub away: bool,
+    pub offline: bool,
     /// The largest batch that its journal takes; 0 while it has not said.
     pub batch_bytes_max: u32,
     /// Where it stands, for people and for Kafka's clients; empty when nobody said.
@@ -124,7 +124,7 @@ impl Node {
             is_lacking: false,
             shards,
             state: NodeState::Active,
-            away: false,
+            offline: false,
             batch_bytes_max,
             rack: String::new(),
             addresses: None,
@@ -175,7 +175,7 @@ impl Node {
             },
         );
         out.put_u8(self.state as u8);
-        out.put_u8(self.away.into());
+        out.put_u8(self.offline.into());
         out.put_u8(self.is_later.into());
         out.put_u8(self.is_lacking.into());
         out.put_u8(self.addresses.is_some().into());
@@ -194,7 +194,7 @@ impl Node {
     pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
         let mut node = Node::born(&read_member(reader)?);
         let state = NodeState::read(reader)?;
-        let (away, is_later, is_lacking) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
+        let (offline, is_later, is_lacking) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
         let (rack, addresses) = match read_flag(reader)? {
             false => (String::new(), None),
             true => (reader.string()?.to_string(), Some(Addresses::read(reader)?)),
@@ -203,7 +203,7 @@ impl Node {
             (node.votes, node.throttles) = (read_flag(reader)?, [reader.u64()?, reader.u64()?]);
             node.joined_at = read_flag(reader)?.then(|| Address::read(reader)).transpose()?;
         }
-        Ok(Node { state, away, is_later, is_lacking, rack, addresses, ..node })
+        Ok(Node { state, offline, is_later, is_lacking, rack, addresses, ..node })
     }
 }
 

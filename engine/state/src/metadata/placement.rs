@@ -163,7 +163,7 @@ impl<'a> Candidate<'a> {
         let is_here = |replica: &Replica| replica.node == id;
         Candidate {
             node,
-            unwanted: (node.away, node.state == NodeState::Draining),
+            unwanted: (node.offline, node.state == NodeState::Draining),
             topic_leads: topic.iter().filter(|partition| is_here(&partition.replicas[0])).count() as u32,
             leads: loads.leads.get(&id).copied().unwrap_or(0),
             topic_held: topic.iter().filter(|partition| partition.on(id).is_some()).count() as u32,

@@ -132,8 +132,8 @@ impl MetadataView {
     }
 
     /// Whether one of some places is on a node that does not answer.
-    pub fn is_any_away(&self, places: &[Place]) -> bool {
-        places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.away))
+    pub fn is_any_offline(&self, places: &[Place]) -> bool {
+        places.iter().any(|(node, _)| self.node(*node).is_none_or(|node| node.offline))
     }
 
     /// Whether some node is to be removed.
@@ -210,9 +210,9 @@ impl MetadataView {
 
     /// Where the first replica of a group is that is there; `None` of no partition.
     pub fn first_place(&self, raft_group: RaftGroupId) -> Option<Option<(NodeId, ShardId)>> {
-        let is_away = |node| self.node(node).is_some_and(|node| node.away);
+        let is_offline = |node| self.node(node).is_some_and(|node| node.offline);
         let (_, partition) = self.partition(raft_group)?;
-        let there = partition.replicas.iter().filter(|replica| !is_away(replica.node));
+        let there = partition.replicas.iter().filter(|replica| !is_offline(replica.node));
         Some(there.min_by_key(|replica| partition.is_newcomer(replica)).map(Replica::place))
     }
 

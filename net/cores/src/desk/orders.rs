@@ -132,7 +132,7 @@ impl<B: IoBackend> Desk<B> {
                         router.leaders().of(partition.raft_group).and_then(|known| known.leader),
                     );
                     leader.is_some_and(|leader| leader != first.place())
-                        && view_now.node(first.node).is_some_and(|node| !node.away)
+                        && view_now.node(first.node).is_some_and(|node| !node.offline)
                 };
                 return Ok(Progress {
                     leaders_astray: view_now.partitions().filter(is_astray).count() as u32,

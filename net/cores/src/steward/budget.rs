@@ -28,13 +28,13 @@ impl<'a> Budget<'a> {
 
     /// Whether a move may begin. One always may, however large it is.
     pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
-        let (is_repair, each) = (self.view.is_any_away(from), bytes_each(from, to, bytes));
+        let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         let mut taken = receivers(from, to).filter_map(|node| self.taken.get(&(node, is_repair)));
         taken.all(|(moves, taken)| *moves < MOVES_MAX && taken + each <= self.bytes_max)
     }
 
     pub(super) fn take(&mut self, from: &[Place], to: &[Place], bytes: u64) {
-        let (is_repair, each) = (self.view.is_any_away(from), bytes_each(from, to, bytes));
+        let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         for node in receivers(from, to) {
             let (moves, taken) = self.taken.entry((node, is_repair)).or_default();
             (*moves, *taken) = (*moves + 1, *taken + each);

@@ -24,7 +24,7 @@ pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Su
     };
     let is_excused = |replica: &Replica| {
         let is_full = holding(partition, replica, found).is_some_and(|one| one.is_full);
-        !partition.is_newcomer(replica) && (is_full || view.is_any_away(&[replica.place()]))
+        !partition.is_newcomer(replica) && (is_full || view.is_any_offline(&[replica.place()]))
     };
     let voters = partition.voters();
     let is_safe = 2 * voters.iter().filter(|voter| has_all(voter)).count() > voters.len()
@@ -51,7 +51,7 @@ pub(super) fn obstacles(
         let id = node.id;
         let awaits = |one: &&Partition| one.wanted().iter().any(|new| new.node == id && one.is_newcomer(new));
         let is_awaited = situation.balance.is_some() && situation.awaited() == Some(node);
-        if is_awaited || (node.away && moving.iter().any(awaits)) {
+        if is_awaited || (node.offline && moving.iter().any(awaits)) {
             return Some(format!(
                 "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
             ));

@@ -72,7 +72,7 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
                 nodes.iter().all(|id| view.node(*id).is_some_and(|named| named.shares_rack(node)));
             let copy = partition.wanted().iter().position(|replica| replica.node == node.id);
             let turn = (raft_group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
-            (node.away, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
+            (node.offline, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
         };
         let third =
             view.nodes().iter().filter(|node| node.counts() && !nodes.contains(&node.id)).min_by_key(rank);

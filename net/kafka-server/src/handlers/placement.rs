@@ -142,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
         let is_pending = |view: &MetadataView, partition: &Partition| {
             let leader = self.router().place_of(view, partition.raft_group).map(|(node, _)| node);
             let has_arrived = partition.moving.is_none() && leader == Some(partition.replicas[0].node);
-            !has_arrived && !view.is_any_away(&partition.places())
+            !has_arrived && !view.is_any_offline(&partition.places())
         };
         while backend.now() < deadline {
             let view = self.view();

@@ -61,12 +61,19 @@ impl Metadata {
         }
         let id = self.free_number(member.id)?;
         self.check_directory(member)?;
-        if let Some(other) = nodes.iter().filter(is_there).find(|node| !node.away) {
+        if let Some(other) = nodes.iter().filter(is_there).find(|node| !node.offline) {
             let message =
                 format!("node {} answers at {peers}: give this one an address of its own", other.id);
             return Err(Error::new(Code::Busy, message));
         }
-        self.put_node(Node { id, is_later: true, away: true, votes: false, joined_at, ..Node::born(member) });
+        self.put_node(Node {
+            id,
+            is_later: true,
+            offline: true,
+            votes: false,
+            joined_at,
+            ..Node::born(member)
+        });
         Ok(if *takes_share { self.ask_for_balance() } else { Outcome::Reshaped })
     }
 

@@ -72,7 +72,7 @@ impl Metadata {
                 "node {node} was given up for good: let its machine join with an empty directory"
             )));
         }
-        let node = Node { state, away: old.away || state == NodeState::Lost, ..old.clone() };
+        let node = Node { state, offline: old.offline || state == NodeState::Lost, ..old.clone() };
         if !node.stays() {
             self.check_moves()?;
             if old.counts() && self.tables.size() == 1 {
@@ -82,8 +82,8 @@ impl Metadata {
         Ok(self.put_node(node))
     }
 
-    pub(super) fn set_away(&mut self, node: NodeId, away: bool) -> Result<Outcome> {
-        let node = Node { away, ..self.node(node)?.clone() };
+    pub(super) fn set_offline(&mut self, node: NodeId, offline: bool) -> Result<Outcome> {
+        let node = Node { offline, ..self.node(node)?.clone() };
         Ok(self.put_node(node))
     }
 

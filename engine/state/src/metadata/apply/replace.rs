@@ -66,7 +66,7 @@ impl Metadata {
     }
 
     fn check_new_directory(&self, old: &Node, new: &Member) -> Result<()> {
-        if !old.away {
+        if !old.offline {
             return Err(Error::new(
                 Code::Busy,
                 format!(

@@ -42,7 +42,7 @@ fn clustered() -> Vec<(Command, &'static str)> {
              01000000 61 0100 01000000 62 0200 02000000 01000000 63 0300 01000000 64 0400",
         ),
         (Command::SetNodeState { node: NodeId(2), state: NodeState::Draining }, "0a00 0100 02000000 01"),
-        (Command::SetAway { node: NodeId(3), away: true }, "0b00 0100 03000000 01"),
+        (Command::SetOffline { node: NodeId(3), offline: true }, "0b00 0100 03000000 01"),
         (
             Command::ReplaceNode(member(3, 2)),
             "0c00 0100 03000000 000000000000000000000000000000d3 0200 03100000",
@@ -168,7 +168,7 @@ fn state_of_two() -> Metadata {
     said.addresses.kafka = vec![address("c", 3)];
     raft_group.run(Command::Announce(said));
     raft_group.run(Command::SetNodeState { node: NodeId(2), state: NodeState::Draining });
-    raft_group.run(Command::SetAway { node: NodeId(2), away: true });
+    raft_group.run(Command::SetOffline { node: NodeId(2), offline: true });
     raft_group.create_replicated("b", 1, 2).expect("two nodes give two replicas");
     let gone = raft_group.create("a", 1);
     raft_group.run(Command::DeleteTopic { topic: gone.id });

@@ -20,7 +20,7 @@ enum Step {
     Finalize { features: u64 },
     Announce { node: u32, port: u16 },
     Drain { node: u32, is_over: bool },
-    Away { node: u32, away: bool },
+    Away { node: u32, offline: bool },
     Replace { node: u32, directory: u8, shards: u16 },
     Restart,
 }
@@ -37,7 +37,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(tombstone, node, shard)| Step::Purge { tombstone, node, shard }),
         1 => (node.clone(), 0..3_u16).prop_map(|(node, port)| Step::Announce { node, port }),
         1 => (node.clone(), any::<bool>()).prop_map(|(node, is_over)| Step::Drain { node, is_over }),
-        1 => (node.clone(), any::<bool>()).prop_map(|(node, away)| Step::Away { node, away }),
+        1 => (node.clone(), any::<bool>()).prop_map(|(node, offline)| Step::Away { node, offline }),
         2 => (node, 0..9_u8, SHARDS..SHARDS + 2)
             .prop_map(|(node, directory, shards)| Step::Replace { node, directory, shards }),
         1 => (0..9_u32).prop_map(|count| Step::Allocate { count }),
@@ -80,7 +80,7 @@ fn command(state: &Metadata, step: &Step) -> Option<Command> {
             let state = if is_over { NodeState::Active } else { NodeState::Draining };
             Command::SetNodeState { node: NodeId(node), state }
         }
-        Step::Away { node, away } => Command::SetAway { node: NodeId(node), away },
+        Step::Away { node, offline } => Command::SetOffline { node: NodeId(node), offline },
         Step::Replace { node, directory, shards } => {
             let directory = Uuid::from_u128(directory.into());
             Command::ReplaceNode(Member { directory, shards, ..member(node, 1) })

@@ -4,8 +4,8 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-fn standing(raft_group: &Group, away: &[u32]) -> Standing {
-    raft_group.machine.view().standing(|node| !away.contains(&node.0))
+fn standing(raft_group: &Group, offline: &[u32]) -> Standing {
+    raft_group.machine.view().standing(|node| !offline.contains(&node.0))
 }
 
 /// How many partitions stop with each node that is alive.
@@ -54,15 +54,15 @@ proptest! {
     fn what_is_said_to_stop_with_a_node_stops_when_it_is_lost(
         nodes in 1..7_u32,
         topics in prop::collection::vec((1..6_u32, prop_oneof![Just(1_i16), Just(-1)]), 0..6),
-        away in prop::collection::vec(1..7_u32, 0..4),
+        offline in prop::collection::vec(1..7_u32, 0..4),
     ) {
         let mut raft_group = Group::cluster(nodes, 2);
         for (number, (partitions, asked)) in topics.into_iter().enumerate() {
             raft_group.create_replicated(&format!("t{number}"), partitions, asked).expect("room");
         }
-        let now = standing(&raft_group, &away);
+        let now = standing(&raft_group, &offline);
         for (node, partitions) in stop_with(&now) {
-            let then = standing(&raft_group, &[&away[..], &[node]].concat());
+            let then = standing(&raft_group, &[&offline[..], &[node]].concat());
             prop_assert_eq!(then.stopped, now.stopped + partitions);
         }
     }

@@ -113,23 +113,23 @@ fn of_two_nodes_the_first_votes_and_leads_and_the_other_has_copies() {
 
 #[test]
 fn new_partitions_go_to_nodes_that_are_there_while_there_are_enough() {
-    let away = |node, away| Command::SetAway { node: NodeId(node), away };
+    let offline = |node, offline| Command::SetOffline { node: NodeId(node), offline };
     let mut raft_group = Group::cluster(4, 1);
-    raft_group.run(away(2, true));
+    raft_group.run(offline(2, true));
     let topic = raft_group.create("three-are-there", 6);
     assert!(topic.partitions.iter().all(|partition| partition.on(NodeId(2)).is_none()));
     raft_group.run(Command::SetNodeState { node: NodeId(3), state: NodeState::Draining });
     let topic = raft_group.create("one-of-them-shall-be-emptied", 6);
     assert!(topic.partitions.iter().all(|partition| partition.on(NodeId(2)).is_none()));
-    raft_group.run(away(1, true));
+    raft_group.run(offline(1, true));
     let topic = raft_group.create("two-are-there", 6);
     for partition in &topic.partitions {
         assert_eq!(partition.replicas.len(), 3, "the number of replicas stays");
         assert!([3, 4].contains(&partition.replicas[0].node.0), "who is away leads nothing new");
     }
-    assert_eq!(raft_group.run(away(1, true)), Outcome::Unchanged);
-    assert_eq!(raft_group.run(away(1, false)), Outcome::Node);
-    assert!(!raft_group.machine.view().node(NodeId(1)).expect("node 1").away);
+    assert_eq!(raft_group.run(offline(1, true)), Outcome::Unchanged);
+    assert_eq!(raft_group.run(offline(1, false)), Outcome::Node);
+    assert!(!raft_group.machine.view().node(NodeId(1)).expect("node 1").offline);
 }
 
 #[test]

@@ -10,8 +10,8 @@ fn new(id: u32, shards: u16) -> Member {
     Member { directory: NEW, shards, ..member(id, 1) }
 }
 
-fn away(raft_group: &mut Group, id: u32) {
-    raft_group.run(Command::SetAway { node: NodeId(id), away: true });
+fn offline(raft_group: &mut Group, id: u32) {
+    raft_group.run(Command::SetOffline { node: NodeId(id), offline: true });
 }
 
 #[test]
@@ -19,7 +19,7 @@ fn only_a_silent_nodes_number_is_taken_over_and_only_by_a_directory_that_can() {
     let mut raft_group = Group::cluster(3, 2);
     let answers = raft_group.refused(Command::ReplaceNode(new(2, 2)));
     assert!(answers.code == Code::Busy && answers.message.contains("node 2 answers"), "{answers}");
-    away(&mut raft_group, 2);
+    offline(&mut raft_group, 2);
     let small = Member { batch_bytes_max: 4096, ..new(2, 2) };
     let others = Member { directory: member(3, 1).directory, ..new(2, 2) };
     for bad in [small, others, new(2, 0), new(4, 1)] {
@@ -45,8 +45,8 @@ fn only_a_silent_nodes_number_is_taken_over_and_only_by_a_directory_that_can() {
 #[test]
 fn one_disk_is_replaced_after_the_other() {
     let mut raft_group = Group::cluster(3, 1);
-    away(&mut raft_group, 2);
-    away(&mut raft_group, 3);
+    offline(&mut raft_group, 2);
+    offline(&mut raft_group, 3);
     raft_group.run(Command::ReplaceNode(new(2, 1)));
     let next = Command::ReplaceNode(Member { directory: Uuid::from_u128(0x98), ..new(3, 1) });
     let early = raft_group.refused(next.clone());
@@ -65,7 +65,7 @@ fn one_disk_is_replaced_after_the_other() {
 fn each_lost_replica_gets_a_new_one_that_joins_those_that_are_there() {
     let mut raft_group = Group::cluster(3, 4);
     let before = raft_group.create("orders", 8);
-    away(&mut raft_group, 2);
+    offline(&mut raft_group, 2);
     raft_group.run(Command::ReplaceNode(new(2, 2)));
     let after = raft_group.machine.view().topic("orders").expect("it stays").clone();
     let mut given: Vec<_> =
@@ -100,7 +100,7 @@ fn each_lost_replica_gets_a_new_one_that_joins_those_that_are_there() {
 fn a_partition_without_another_replica_begins_again_behind_all_epochs_that_it_had() {
     let mut raft_group = Group::cluster(3, 1);
     let before = raft_group.create_replicated("single", 3, 1).expect("one replica is possible");
-    away(&mut raft_group, 2);
+    offline(&mut raft_group, 2);
     raft_group.run(Command::ReplaceNode(new(2, 1)));
     let after = raft_group.machine.view().topic("single").expect("it stays").clone();
     for (old, new) in before.partitions.iter().zip(&after.partitions) {
@@ -120,7 +120,7 @@ fn what_was_to_be_deleted_on_a_lost_disk_is_deleted_with_it() {
     let mut raft_group = Group::cluster(3, 2);
     let topic = raft_group.create("gone", 4);
     raft_group.run(Command::DeleteTopic { topic: topic.id });
-    away(&mut raft_group, 3);
+    offline(&mut raft_group, 3);
     raft_group.run(Command::ReplaceNode(new(3, 1)));
     let left = |node| {
         (0..2)

@@ -8,36 +8,36 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often it is looked who answers.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node may have been missing among those that answer. Who is among them has answered within a second or so.
-const MISSING_MOST: Duration = Duration::from_secs(2);
+const OFFLINE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<B: IoBackend> Shard<B> {
     /// Keeps the metadata's word on who is away, whenever this node leads them.
-    pub(super) async fn note_who_is_away(&self) {
+    pub(super) async fn monitor_nodes(&self) {
         let Some(control) = self.control() else { return };
-        let mut heard = BTreeMap::new();
+        let mut last_response = BTreeMap::new();
         while !self.closing.get() {
             let before = self.backend.now();
-            self.backend.sleep(LOOK_EVERY).await;
-            let has_stood_still = self.backend.now().since(before) > MISSING_MOST / 2;
-            if has_stood_still || !control.metadata.is_serving() {
-                heard.clear();
+            self.backend.sleep(CHECK_INTERVAL).await;
+            let was_paused = self.backend.now().since(before) > OFFLINE_TIMEOUT / 2;
+            if was_paused || !control.metadata.is_serving() {
+                last_response.clear();
                 continue;
             }
             let (now, view) = (self.backend.now(), control.metadata.with(Metadata::view));
-            for (id, answers) in control.metadata.answering() {
-                let last = heard.entry(id).or_insert(now);
-                if answers {
+            for (id, is_responding) in control.metadata.answering() {
+                let last = last_response.entry(id).or_insert(now);
+                if is_responding {
                     *last = now;
                 }
                 let Some(known) = view.node(id) else { continue };
-                let away = !answers && (known.away || now.since(*last) > MISSING_MOST);
-                if away == known.away {
+                let offline = !is_responding && (known.offline || now.since(*last) > OFFLINE_TIMEOUT);
+                if offline == known.offline {
                     continue;
                 }
-                match self.command(&Command::SetAway { node: id, away }).await {
-                    Ok(_) if away => tracing::warn!(node = id.0, "a node does not answer: it is away"),
+                match self.command(&Command::SetOffline { node: id, offline }).await {
+                    Ok(_) if offline => tracing::warn!(node = id.0, "a node does not answer: it is away"),
                     Ok(_) => tracing::info!(node = id.0, "a node answers again"),
                     // Whoever leads now looks by himself.
                     Err(_) => break,

@@ -10,8 +10,8 @@ fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
         cluster.sleep(1, 1000).await;
-        let away = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(away, true, true);
+        let offline = cluster.luck.draw(|luck| luck as usize % NODES);
+        cluster.wire.cut(offline, true, true);
         // The others write more than they have memory for.
         cluster.sleep(4000, 6000).await;
         cluster.wire.hold_records(true);
@@ -22,7 +22,7 @@ fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
         cluster.sleep(0, 1000).await;
         let written = producers.finish().await;
         cluster.judge(&topic, &written).await;
-        assert!(cluster.wire.shard(away).unwrap().installs() > 0, "it was not away for long enough");
+        assert!(cluster.wire.shard(offline).unwrap().installs() > 0, "it was not away for long enough");
     });
 }
 
@@ -33,17 +33,17 @@ fn a_node_that_dies_again_and_again_on_its_way_back_is_whole_in_the_end() {
         let producers = cluster.produce_large(&topic, 2, 5_000);
         cluster.sleep(1, 1000).await;
         for _ in 0..2 {
-            let away = cluster.luck.draw(|luck| luck as usize % NODES);
-            cluster.kill(away, true);
+            let offline = cluster.luck.draw(|luck| luck as usize % NODES);
+            cluster.kill(offline, true);
             cluster.sleep(2000, 5000).await;
             for _ in 0..3 {
-                cluster.boot(away);
-                cluster.until_there(away).await;
+                cluster.boot(offline);
+                cluster.until_there(offline).await;
                 cluster.sleep(0, 500).await;
-                cluster.kill(away, cluster.luck.draw(|luck| luck % 2 == 0));
+                cluster.kill(offline, cluster.luck.draw(|luck| luck % 2 == 0));
             }
-            cluster.boot(away);
-            cluster.until_there(away).await;
+            cluster.boot(offline);
+            cluster.until_there(offline).await;
         }
         let written = producers.finish().await;
         cluster.judge(&topic, &written).await;
@@ -56,25 +56,25 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
         let topic = cluster.create_topic("orders", 1).await;
         let producers = cluster.produce_large(&topic, 3, 5_000);
         let raft_group = topic.partitions[0].raft_group;
-        let away = cluster.luck.draw(|luck| luck as usize % NODES);
-        cluster.wire.cut(away, true, true);
+        let offline = cluster.luck.draw(|luck| luck as usize % NODES);
+        cluster.wire.cut(offline, true, true);
         cluster.sleep(4000, 6000).await;
         cluster.wire.hold_records(true);
         cluster.wire.heal();
-        let back = cluster.wire.shard(away).unwrap();
+        let back = cluster.wire.shard(offline).unwrap();
         while back.installs() == 0 {
             cluster.sleep(0, 2).await;
         }
         // Nobody but this one and another is left, which may have the shorter log.
-        let leader = cluster.leader_but(&topic, 0, away).await;
+        let leader = cluster.leader_but(&topic, 0, offline).await;
         cluster.wire.cut(leader, true, true);
         let back = match cluster.luck.draw(|luck| luck % 2 == 0) {
             true => back,
             false => {
-                cluster.kill(away, true);
-                cluster.boot(away);
-                cluster.until_there(away).await;
-                cluster.wire.shard(away).unwrap()
+                cluster.kill(offline, true);
+                cluster.boot(offline);
+                cluster.until_there(offline).await;
+                cluster.wire.shard(offline).unwrap()
             }
         };
         let log = back.log().raft_group(raft_group).unwrap();
@@ -115,12 +115,12 @@ fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() 
 fn what_is_deleted_meanwhile_need_not_come_and_a_log_may_start_within_a_batch() {
     some(10, |cluster| async move {
         let topic = cluster.create_topic("orders", 1).await;
-        let (away, records) = cluster.luck.draw(|luck| (luck as usize % NODES, 2 + luck / 8 % 6));
+        let (offline, records) = cluster.luck.draw(|luck| (luck as usize % NODES, 2 + luck / 8 % 6));
         for _ in 0..20 {
             cluster.append_many(&topic, records as usize, 1000).await;
         }
-        cluster.wire.cut(away, true, true);
-        cluster.leader_but(&topic, 0, away).await;
+        cluster.wire.cut(offline, true, true);
+        cluster.leader_but(&topic, 0, offline).await;
         for _ in 0..100 {
             cluster.append_many(&topic, records as usize, 5000).await;
         }
