@@ -8,7 +8,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::{Either, Notify, select2};
 use flumen_log::recovery::{self, Replay};
 use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, RollLimits, ShardLog, ShardLogSpec};
-use flumen_model::node::limits::{FILL_PIECE_BYTES, FILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
+use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, BACKFILL_SEGMENT_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
 };
@@ -64,15 +64,15 @@ impl LogEvents for Machines {
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let whole = self
             .machine_snapshot(raft_group)
-            .filter(|whole| raft_group.is_state() && whole.len() > FILL_PIECE_BYTES)?;
-        let pieces: Vec<_> = whole.chunks(FILL_PIECE_BYTES).map(|piece| whole.slice_ref(piece)).collect();
+            .filter(|whole| raft_group.is_state() && whole.len() > BACKFILL_CHUNK_BYTES)?;
+        let pieces: Vec<_> = whole.chunks(BACKFILL_CHUNK_BYTES).map(|piece| whole.slice_ref(piece)).collect();
         Some(Pieces { bytes: whole.len(), pieces: Box::new(pieces.into_iter()) })
     }
 
     fn checkpointed(&self, _: RaftGroupId, _: Point) {}
 
     fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
-        RollLimits { segment_bytes: FILL_SEGMENT_BYTES, segment_ms: u64::MAX }
+        RollLimits { segment_bytes: BACKFILL_SEGMENT_BYTES, segment_ms: u64::MAX }
     }
 }
 
@@ -192,7 +192,7 @@ impl<B: IoBackend> BackupShard<B> {
                 }
                 Err(error) => return Err(error),
             }
-            if unkept_bytes >= FILL_SEGMENT_BYTES {
+            if unkept_bytes >= BACKFILL_SEGMENT_BYTES {
                 unkept_bytes = 0;
                 self.checkpoint(&log).await?;
             }

@@ -400,7 +400,7 @@ impl<B: IoBackend> Shard<B> {
                 let view = control.metadata.with(Metadata::view);
                 if let Some(node) = view.node(self.node).filter(|_| is_last) {
                     let (node, directory) = (node.id, node.directory);
-                    let _ = control.wishes.try_push(Command::Refilled { node, directory });
+                    let _ = control.wishes.try_push(Command::NodeRebuilt { node, directory });
                 }
             }
         }

@@ -1,10 +1,10 @@
 //! One shard at work: its partitions, its log and, on shard 0, the control groups. Appends come in, Readys go to
 //! the journal, durable Readys come back as commits and acks. It never waits on the way from a batch to its ack.
 
+mod backfill;
 mod boot;
 mod clock;
 mod epoch;
-mod fill;
 mod follow;
 mod future_timestamps;
 mod hand_over;
@@ -30,7 +30,7 @@ mod watch;
 
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
-use install::Copies;
+use install::CatchUpState;
 pub use lend::{Appetite, Taken};
 use members::Way;
 use retention::RetentionState;
@@ -100,7 +100,7 @@ pub struct Shard<B: IoBackend> {
     /// Where messages for other replicas go.
     peers: RefCell<Option<Rc<dyn Peers>>>,
     /// What replicas here take from others beside messages.
-    copies: Copies,
+    copies: CatchUpState,
     /// Who leads what, to be told.
     news: News,
     /// The groups that need time, and that there are more.

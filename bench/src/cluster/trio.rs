@@ -102,7 +102,7 @@ impl Trio {
     }
 
     /// A part that runs while a follower of the load's topic is so much late.
-    pub(crate) fn beside_slow(
+    pub(crate) fn with_slow_follower(
         self: Arc<Self>,
         part: Box<dyn Part>,
         load: Load,
@@ -117,7 +117,7 @@ impl Trio {
 
     /// A part that runs while a follower of both topics is filled: it has stood still while more of `load` came than a cache
     /// holds, and than it can fetch in the part's time.
-    pub(crate) fn beside_fill(
+    pub(crate) fn during_catch_up(
         self: Arc<Self>,
         part: Box<dyn Part>,
         measured: Load,
@@ -137,17 +137,19 @@ impl Trio {
             fleet.hold(follower, true)?;
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
             fleet.hold(follower, false).and(missed)?;
-            let is_filled = || Ok(Standing::ask(&fleet.natives(), follower)?.is_filled);
-            wait_until("the follower begins to fetch what it has missed", is_filled)?;
+            let is_catching_up = || Ok(Standing::ask(&fleet.natives(), follower)?.is_filled);
+            wait_until("the follower begins to fetch what it has missed", is_catching_up)?;
             let sample = part.run(length)?;
-            if !is_filled()? {
+            if !is_catching_up()? {
                 return Err(Error::new(
                     Code::Timeout,
                     "the follower was whole before the measurement ended: run it again",
                 ));
             }
-            wait_until("the follower is whole again", || is_filled().map(|is_filled| !is_filled))
-                .map(|()| sample)
+            wait_until("the follower is whole again", || {
+                is_catching_up().map(|is_catching_up| !is_catching_up)
+            })
+            .map(|()| sample)
         }))
     }
 
@@ -197,7 +199,7 @@ impl Trio {
     }
 
     /// A part that runs while `flumen backup` copies into a directory.
-    pub(crate) fn beside_backup(self: Arc<Self>, part: Box<dyn Part>, dir: PathBuf) -> Box<dyn Part> {
+    pub(crate) fn during_backup(self: Arc<Self>, part: Box<dyn Part>, dir: PathBuf) -> Box<dyn Part> {
         Box::new(RunAs::new(part, move |part, length| {
             let at = |error| failed("the backup cannot be run", error);
             let server = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives()[0].to_string();
@@ -221,7 +223,7 @@ impl Trio {
     }
 
     /// Gives the topic of a load more than can be moved within a part's time.
-    pub(crate) fn stock(&self, load: &Load, length: Duration) -> Result<()> {
+    pub(crate) fn preload(&self, load: &Load, length: Duration) -> Result<()> {
         let mut producer = self.producer(load)?;
         let bytes = Limits::production().fill_bytes_per_second * (2 * length.as_secs() + 6);
         let requests = bytes / producer.bytes_per_request();

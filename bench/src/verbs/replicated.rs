@@ -48,17 +48,17 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
     parts.push(Box::new(floor));
     let (trio, scene) = start("direct", Setup::Plain)?;
     parts.push(scene.produce("replicated", SINGLE, Press::Window));
-    parts.push(trio.clone().beside_fill(bystander, SINGLE, MISSED));
-    parts.push(trio.beside_fill(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
+    parts.push(trio.clone().during_catch_up(bystander, SINGLE, MISSED));
+    parts.push(trio.during_catch_up(scene.produce("one_filled", SINGLE, Press::Window), SINGLE, MISSED));
     if common.wants(&["all_well", "one_slow"]) {
         let (trio, scene) = start("slowed", Setup::WithWays)?;
         parts.push(scene.produce("all_well", SINGLE, Press::Window));
         let part = scene.produce("one_slow", SINGLE, Press::Window);
-        parts.push(trio.beside_slow(part, SINGLE, LATE));
+        parts.push(trio.with_slow_follower(part, SINGLE, LATE));
     }
     if common.wants(&["still", "moving", "full", "full_moving", "moved", "backed_up"]) {
         let (trio, scene) = start("four", Setup::WithFourth)?;
-        trio.stock(&MOVED, common.seconds)?;
+        trio.preload(&MOVED, common.seconds)?;
         let beside = |name, load, counts_moved| {
             trio.clone().beside_move(scene.produce(name, load, Press::Window), MOVED, counts_moved)
         };
@@ -67,7 +67,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
             scene.produce("full", FULL, Press::Window),
             beside("full_moving", FULL, false),
             beside("moved", FULL, true),
-            trio.clone().beside_backup(
+            trio.clone().during_backup(
                 scene.produce("backed_up", SINGLE, Press::Window),
                 stage.path().join("backup"),
             ),

@@ -142,7 +142,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
     }
 
     /// Whether it has all records that it would have to serve, and none of them is damaged where others have it.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         !self.has_holes() && !self.segments.as_ref().is_some_and(Segments::needs_rewrite)
     }
 
@@ -152,9 +152,9 @@ impl<B: IoBackend> RaftGroupLog<B> {
     }
 
     /// Notes that the first missing records have come to the segments, up to an offset.
-    pub(crate) fn note_filled(&self, to: Offset) {
+    pub(crate) fn note_backfilled(&self, to: Offset) {
         let mut state = self.state.borrow_mut();
-        state.note_filled(to);
+        state.note_backfilled(to);
         self.segments.iter().for_each(|segments| segments.set_missing(&state.holes));
     }
 

@@ -197,7 +197,7 @@ impl RaftGroupState {
     }
 
     /// Notes that what the first hole lacked is here up to `to`.
-    pub fn note_filled(&mut self, to: Offset) {
+    pub fn note_backfilled(&mut self, to: Offset) {
         if let Some(hole) = self.holes.first_mut() {
             hole.0 = hole.0.max(to);
         }

@@ -4,9 +4,9 @@
 //! It decides no offsets and no acks: durable Readys go up through [`LogEvents`].
 
 mod appends;
+mod backfill;
 mod checkpointer;
 mod copy;
-mod fill;
 mod install;
 mod large;
 mod once;
@@ -33,8 +33,8 @@ use std::rc::{Rc, Weak};
 use uuid::Uuid;
 
 use appends::InFlight;
+pub use backfill::Backfill;
 pub(crate) use checkpointer::join_parts;
-pub use fill::Filling;
 pub use flumen_model::Pieces;
 pub use install::Image;
 use once::Once;

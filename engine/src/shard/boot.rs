@@ -1,7 +1,7 @@
 //! From a directory to a shard that leads its groups: format what is new, recover what is there, campaign.
 
 use super::follow::birth_point;
-use super::install::Copies;
+use super::install::CatchUpState;
 use super::retention::RetentionState;
 use super::room::Room;
 use super::sharing::Tended;
@@ -187,7 +187,7 @@ impl<B: IoBackend> Shard<B> {
             view: RefCell::new(MetadataView::default()),
             inbox: RefCell::default(),
             peers: RefCell::default(),
-            copies: Copies::default(),
+            copies: CatchUpState::default(),
             news: News::default(),
             timed: RefCell::default(),
             clocked: RefCell::default(),

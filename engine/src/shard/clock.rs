@@ -143,7 +143,7 @@ impl<B: IoBackend> Shard<B> {
                 TICK * next_at.map_or(CALM_TICKS, |at| at.saturating_sub(now).clamp(1, CALM_TICKS)) as u32;
             let _ = timeout(&self.backend, pause, self.timed_more.notified()).await;
             self.tick();
-            self.fill_some();
+            self.start_backfills();
         }
     }
 
@@ -193,7 +193,7 @@ impl<B: IoBackend> Shard<B> {
         let has_room = self.has_room() || log.raft_group().is_state();
         // A newcomer has nothing, and does not know yet what it lacks.
         let has_begun = log.state().start.index > Index(0);
-        match (self.disk(), log.is_whole() && has_begun) {
+        match (self.disk(), log.is_complete() && has_begun) {
             (Disk::Hangs, _) => Candidacy::Never,
             (_, false) if leaderless_ticks < LACKING_PATIENCE_TICKS => Candidacy::Never,
             (Disk::Works, true) if has_room => Candidacy::Willing,
@@ -203,9 +203,9 @@ impl<B: IoBackend> Shard<B> {
 
     /// Gives a group its ticks. Says whether it needs more, and else has put it aside.
     fn tick_one(&self, replica: &dyn RaftReplica<B>, timed: &mut Timed, now_ticks: u64) -> bool {
-        let is_whole = replica.log().is_whole();
+        let is_whole = replica.log().is_complete();
         if !is_whole {
-            self.copies.lacks(replica.log().raft_group());
+            self.copies.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica.log(), now_ticks - timed.led_at);
         let may_rest = is_whole && candidacy == Candidacy::Willing;

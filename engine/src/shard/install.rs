@@ -33,23 +33,23 @@ enum Install {
 
 /// What the replicas of a shard take from others beside messages.
 #[derive(Default)]
-pub(crate) struct Copies {
+pub(crate) struct CatchUpState {
     pub(super) sources: RefCell<Option<Rc<dyn Sources>>>,
     installs: RefCell<BTreeMap<RaftGroupId, Install>>,
     installed: Cell<u64>,
     /// Groups without all of their records.
-    pub(super) lacking: RefCell<BTreeSet<RaftGroupId>>,
+    pub(super) incomplete: RefCell<BTreeSet<RaftGroupId>>,
     /// Groups whose replica here is damaged, and has lately heard from a leader.
     pub(super) led_elsewhere: RefCell<BTreeSet<RaftGroupId>>,
     /// Missing records that nobody has any more, and a person has given up.
-    pub(super) given_up: RefCell<BTreeMap<RaftGroupId, Vec<(Offset, Offset)>>>,
+    pub(super) abandoned: RefCell<BTreeMap<RaftGroupId, Vec<(Offset, Offset)>>>,
     /// For each [`Lane`](super::fill::Lane) the group that is being filled, or was last; and whether one is.
-    pub(super) filled: [Cell<(RaftGroupId, bool)>; 3],
+    pub(super) lanes: [Cell<(RaftGroupId, bool)>; 3],
     /// When the pieces that were fetched so far have had their time.
     pub(super) paced_until: Cell<Mono>,
 }
 
-impl Copies {
+impl CatchUpState {
     /// The state machine that a log has begun anew with, and that is not durable yet.
     pub(super) fn machine_of(&self, raft_group: RaftGroupId) -> Option<Bytes> {
         match self.installs.borrow().get(&raft_group) {
@@ -62,17 +62,17 @@ impl Copies {
         self.installs.borrow().get(&raft_group).is_some_and(|install| !matches!(install, Install::Asks))
     }
 
-    pub(super) fn lacks(&self, raft_group: RaftGroupId) {
-        self.lacking.borrow_mut().insert(raft_group);
+    pub(super) fn mark_incomplete(&self, raft_group: RaftGroupId) {
+        self.incomplete.borrow_mut().insert(raft_group);
     }
 
-    pub(super) fn is_filling(&self, raft_group: RaftGroupId) -> bool {
-        self.filled.iter().any(|lane| lane.get() == (raft_group, true))
+    pub(super) fn is_backfilling(&self, raft_group: RaftGroupId) -> bool {
+        self.lanes.iter().any(|lane| lane.get() == (raft_group, true))
     }
 
     /// The front of a missing range, as far as it is all given up or all to be had; and whether it is given up.
-    pub(super) fn next_piece(&self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
-        let given_up = self.given_up.borrow();
+    pub(super) fn next_chunk(&self, raft_group: RaftGroupId, (from, to): (Offset, Offset)) -> (Offset, bool) {
+        let given_up = self.abandoned.borrow();
         match given_up.get(&raft_group).and_then(|ranges| ranges.iter().find(|(_, end)| *end > from)) {
             Some(&(first, end)) if first <= from => (end.min(to), true),
             Some(&(first, _)) => (first.min(to), false),
@@ -83,8 +83,8 @@ impl Copies {
     /// A group is gone; it may come back as another replica.
     pub(super) fn forget(&self, raft_group: RaftGroupId) {
         self.installs.borrow_mut().remove(&raft_group);
-        self.lacking.borrow_mut().remove(&raft_group);
-        self.given_up.borrow_mut().remove(&raft_group);
+        self.incomplete.borrow_mut().remove(&raft_group);
+        self.abandoned.borrow_mut().remove(&raft_group);
     }
 }
 

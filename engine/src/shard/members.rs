@@ -165,7 +165,7 @@ impl<B: IoBackend> Shard<B> {
     /// Tells again and again that this shard has everything that its node lost with its disk, from when that is so until the
     /// cluster knows.
     pub(crate) async fn tell_when_refilled(self: Rc<Self>, tell: impl Fn()) {
-        let lacks = || self.view().node(self.node).is_some_and(|node| node.is_lacking);
+        let lacks = || self.view().node(self.node).is_some_and(|node| node.is_rebuilding);
         for look in 1u32.. {
             if self.closing.get() || !lacks() {
                 return;
@@ -192,7 +192,7 @@ impl<B: IoBackend> Shard<B> {
             let (driver, aim) = (replica.driver().borrow(), Aim::of(&view, replica.log().raft_group()));
             let Some((driver, aim)) = driver.as_ref().zip(aim) else { return true };
             let votes = driver.conf().voters.contains(&driver.id()) && !driver.conf().is_joint();
-            !aim.voters.contains(&driver.id()) || (votes && replica.log().is_whole())
+            !aim.voters.contains(&driver.id()) || (votes && replica.log().is_complete())
         };
         let here = view.partitions_of(self.node, self.id).map(|(_, placed, _)| placed.raft_group);
         here.chain(self.internal_raft_groups())

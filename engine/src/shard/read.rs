@@ -99,7 +99,7 @@ impl<B: IoBackend> Shard<B> {
                 if partition.log.corrupt_range().is_some() {
                     return Err(error);
                 }
-                if !partition.log.is_whole() {
+                if !partition.log.is_complete() {
                     let message =
                         "records are damaged on this node, and another one has them: refresh the metadata";
                     return Err(Error::new(Code::NotLeader, message));

@@ -105,7 +105,7 @@ impl<B: IoBackend> Shard<B> {
                 &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
             );
             // A fill has files of its own there.
-            while self.copies.is_filling(*raft_group) {
+            while self.copies.is_backfilling(*raft_group) {
                 self.backend.sleep(AGAIN / 100).await;
             }
             if let Some(segments) = old.log.segments() {

@@ -5,7 +5,7 @@ use super::Shard;
 use crate::raft_replica::is_alone;
 use flumen_io::IoBackend;
 use flumen_log::segment::ReadBudget;
-use flumen_model::node::limits::{FILL_PIECE_BYTES, SCRUB_BYTES_PER_SECOND};
+use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, SCRUB_BYTES_PER_SECOND};
 use flumen_model::{Offset, RaftGroupId};
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl<B: IoBackend> Shard<B> {
     /// Reads a partition up to an offset, and says how many bytes that were.
     async fn scrub(self: &Rc<Self>, raft_group: RaftGroupId, end: Offset) -> u64 {
         let (mut next, mut tries, mut bytes) = (Offset(0), 0, 0);
-        let budget = ReadBudget::idle(FILL_PIECE_BYTES);
+        let budget = ReadBudget::idle(BACKFILL_CHUNK_BYTES);
         while let Ok(from) = self.partition(raft_group).map(|partition| partition.log_start().max(next))
             && from < end
             && tries < TRIES_MAX

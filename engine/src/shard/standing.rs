@@ -2,7 +2,7 @@
 //! people and metrics.
 
 use super::Shard;
-use super::fill::blocks_partition;
+use super::backfill::blocks_partition;
 use crate::metadata::node_of_state_replica;
 use crate::raft_replica::{RaftReplica, Role};
 use crate::retention::Mismatch;
@@ -113,7 +113,7 @@ impl<B: IoBackend> Shard<B> {
 
 impl ShardStanding {
     fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
-        self.catching_up += usize::from(!replica.log().is_whole());
+        self.catching_up += usize::from(!replica.log().is_complete());
         if let Some(driver) = replica.driver().borrow().as_ref() {
             let serves = matches!(Role::of(Some(driver), replica.log()), Role::Serves(_));
             self.leaderless += usize::from(driver.leader().is_none() || blocks_partition(replica));

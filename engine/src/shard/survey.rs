@@ -58,9 +58,9 @@ impl<B: IoBackend> Shard<B> {
             group: raft_group,
             replica: id,
             serves: matches!(Role::of(Some(driver), log), Role::Serves(_)),
-            is_whole: log.is_whole()
+            is_whole: log.is_complete()
                 && !self.copies.is_writing(raft_group)
-                && !self.copies.is_filling(raft_group),
+                && !self.copies.is_backfilling(raft_group),
             applied: driver.applied_index().0,
             last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
             end: log.high_watermark(),
@@ -90,7 +90,7 @@ impl<B: IoBackend> Shard<B> {
                 "a replica goes on alone by order: what only others had is lost"
             )
         });
-        self.copies.given_up.borrow_mut().extend(given_up);
+        self.copies.abandoned.borrow_mut().extend(given_up);
         while !raft_groups.is_empty() && self.backend.now() < until && !self.closing.get() {
             raft_groups.retain(|raft_group| {
                 self.with_replica(*raft_group, |replica| self.seize_one(replica)) != Some(true)
@@ -112,7 +112,7 @@ impl<B: IoBackend> Shard<B> {
     fn seize_one(&self, replica: &dyn RaftReplica<B>) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let is_given_up =
-            |range: &(Offset, Offset)| self.copies.next_piece(replica.log().raft_group(), *range).1;
+            |range: &(Offset, Offset)| self.copies.next_chunk(replica.log().raft_group(), *range).1;
         let is_sole = !replica.log().missing().first().is_some_and(is_given_up)
             && driver.as_mut().is_some_and(Driver::seize);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));

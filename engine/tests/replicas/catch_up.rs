@@ -80,7 +80,7 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
         let log = back.log().raft_group(raft_group).unwrap();
         for _ in 0..2000 {
             let leads = back.partition(raft_group).unwrap().is_serving();
-            assert!(!leads || log.is_whole(), "it leads without {:?}", log.missing());
+            assert!(!leads || log.is_complete(), "it leads without {:?}", log.missing());
             cluster.sleep(2, 4).await;
         }
         cluster.wire.hold_records(false);

@@ -64,7 +64,7 @@ async fn read_all(cluster: &Cluster, topic: &Topic, end: Offset) {
 async fn await_repair(cluster: &Cluster, topic: &Topic, node: usize) {
     let log = log_on(cluster, topic, node);
     let repaired = async {
-        while !log.is_whole() {
+        while !log.is_complete() {
             cluster.sleep(1, 10).await;
         }
     };
@@ -102,7 +102,7 @@ fn a_replica_with_damaged_records_does_not_lead_while_another_can() {
         cluster.wire.hold_records(true);
         corrupt(&cluster, &topic, corrupt_node).await;
         read_all(&cluster, &topic, end).await;
-        if log_on(&cluster, &topic, corrupt_node).is_whole() {
+        if log_on(&cluster, &topic, corrupt_node).is_complete() {
             // What has rotted was no record.
             return;
         }

@@ -76,7 +76,7 @@ impl<B: IoBackend> Router<B> {
         let state = [RaftGroupId::METADATA, RaftGroupId::POSITIONS].into_iter();
         let is_lost = |node| {
             lost.contains(&node)
-                || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_lacking)
+                || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
         };
         // One that was leaving a disk when that was lost names it no more.
         let met = view

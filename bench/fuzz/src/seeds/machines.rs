@@ -67,7 +67,7 @@ fn metadata() -> Vec<Seed> {
             "cluster-replaced",
             Command::ReplaceNode(Member { directory: Uuid::from_u128(99), ..cluster().members[1] }),
         ),
-        ("cluster-refilled", Command::Refilled { node: NodeId(2), directory: Uuid::from_u128(99) }),
+        ("cluster-refilled", Command::NodeRebuilt { node: NodeId(2), directory: Uuid::from_u128(99) }),
     ];
     let mut seeds: Vec<_> =
         commands.iter().map(|(name, command)| seed("metadata_command", *name, command.encode())).collect();

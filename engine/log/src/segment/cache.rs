@@ -79,7 +79,7 @@ impl Cache {
     }
 
     /// Batches up to an offset came to the segments that were never here.
-    pub(crate) fn joined(&mut self, end: u64) {
+    pub(crate) fn note_backfilled(&mut self, end: u64) {
         self.start = self.start.max(end);
     }
 

@@ -148,7 +148,7 @@ impl<B: IoBackend> Segments<B> {
     /// failed. At boot it comes after [`Segments::trim`]. What the journal refers to stays.
     pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
         let _turn = self.turn.enter(1).await;
-        if self.part.borrow().is_some() || self.inner().retired {
+        if self.staged.borrow().is_some() || self.inner().retired {
             // Some are no leftovers, or another replica's by now: all of them stay until the next boot.
             return Ok(());
         }

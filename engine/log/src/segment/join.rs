@@ -15,20 +15,20 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Begins a part: segments for missing records. One at a time; it ends with [`Segments::end_part`].
-    pub async fn begin_part(&self) -> Rc<Segments<B>> {
+    pub async fn begin_staging(&self) -> Rc<Segments<B>> {
         // Not while files that belong to nobody are looked for.
         let _turn = self.turn.enter(1).await;
         let SegmentsSpec { dir, seed, open_files } = &self.spec;
         let spec = SegmentsSpec { dir: dir.clone(), seed: *seed, open_files: open_files.clone() };
-        let part = Rc::new(Segments::empty(spec));
-        part.inner_mut().retired = self.inner().retired;
-        *self.part.borrow_mut() = Some(part.clone());
-        part
+        let staged = Rc::new(Segments::empty(spec));
+        staged.inner_mut().retired = self.inner().retired;
+        *self.staged.borrow_mut() = Some(staged.clone());
+        staged
     }
 
     /// Ends a part. What of it was not taken over stays on disk until the next boot.
-    pub fn end_part(&self) {
-        self.part.take();
+    pub fn end_staging(&self) {
+        self.staged.take();
     }
 
     /// Seals what was spread, and makes it durable.
@@ -54,13 +54,15 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Takes over the segments of a finished part; false while batches from before it are in no segment yet.
-    pub async fn join(&self, backend: &B, part: &Segments<B>) -> Result<bool> {
+    pub async fn merge_staged(&self, backend: &B, staged: &Segments<B>) -> Result<bool> {
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
         if self.inner().retired {
             return Ok(true);
         }
-        let Some(first) = part.inner().sealed.first().map(|first| first.base_offset) else { return Ok(true) };
+        let Some(first) = staged.inner().sealed.first().map(|first| first.base_offset) else {
+            return Ok(true);
+        };
         let is_older = |base_offset: u64| base_offset < first;
         if self.inner().cache.pending().next().is_some_and(|batch| is_older(batch.base_offset)) {
             return Ok(false);
@@ -69,12 +71,12 @@ impl<B: IoBackend> Segments<B> {
             self.seal_active(backend).await?;
         }
         let inner = &mut *self.inner_mut();
-        let joined = std::mem::take(&mut part.inner_mut().sealed);
+        let joined = std::mem::take(&mut staged.inner_mut().sealed);
         let end = joined.last().expect("there is a first").end_offset;
         let at = inner.sealed.partition_point(|segment| is_older(segment.base_offset));
         inner.sealed.splice(at..at, joined);
         inner.end_offset = inner.end_offset.max(end);
-        inner.cache.joined(end);
+        inner.cache.note_backfilled(end);
         Ok(true)
     }
 }

@@ -72,7 +72,7 @@ pub struct Segments<B: IoBackend> {
     /// A run is on its way no more.
     pub(super) landed: Notify,
     /// Records that were missing, on their way into this directory.
-    pub(super) part: RefCell<Option<Rc<Segments<B>>>>,
+    pub(super) staged: RefCell<Option<Rc<Segments<B>>>>,
 }
 
 pub(super) struct Inner {
@@ -172,7 +172,14 @@ impl<B: IoBackend> Segments<B> {
             retired: false,
         };
         let part = RefCell::new(None);
-        Segments { spec, owner, inner: RefCell::new(inner), turn: Gate::new(1), landed: Notify::new(), part }
+        Segments {
+            spec,
+            owner,
+            inner: RefCell::new(inner),
+            turn: Gate::new(1),
+            landed: Notify::new(),
+            staged: part,
+        }
     }
 
     pub(super) fn inner(&self) -> Ref<'_, Inner> {
@@ -325,7 +332,7 @@ impl<B: IoBackend> Segments<B> {
     /// Ends all writing, for a partition that is about to be deleted: waits for what is under way; from then on
     /// spreads, syncs and trims do nothing. Then its directory may go.
     pub async fn retire(&self) {
-        let part = self.part.borrow().clone();
+        let part = self.staged.borrow().clone();
         if let Some(part) = part {
             Box::pin(part.retire()).await;
         }

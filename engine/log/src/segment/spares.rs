@@ -80,8 +80,8 @@ impl<B: IoBackend> Segments<B> {
         let Some(dir) = files.spares.dir_for(bytes, backend.now()) else { return };
         let (from, path) =
             (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
-        let is_whole = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
-        if !is_whole
+        let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
+        if !is_complete
             || backend.create_dir_all(&dir).await.is_err()
             || backend.rename(&from, &path).await.is_err()
         {

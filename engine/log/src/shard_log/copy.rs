@@ -1,6 +1,6 @@
 //! A log that no driver writes: a backup's. It follows the image of a group elsewhere, and is whole at each checkpoint on the way.
 
-use super::fill::checked;
+use super::backfill::validate_batches;
 use super::{LogEvents, ShardLog};
 use crate::raft_group_log::RaftGroupLog;
 use crate::raft_group_state::RaftGroupState;
@@ -34,7 +34,7 @@ impl<B: IoBackend> ShardLog<B> {
         events: &dyn LogEvents,
     ) -> Result<()> {
         let (from, segments) = (log.high_watermark(), log.segments().expect("only partitions have records"));
-        let batches = checked(runs, (from, end))?;
+        let batches = validate_batches(runs, (from, end))?;
         if end <= from
             || end > image.next_offset
             || batches.first().is_some_and(|first| first.base_offset < segments.end_offset().0)

@@ -43,7 +43,7 @@ impl Metadata {
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
             Command::SetOffline { node, offline } => self.set_offline(*node, *offline),
             Command::ReplaceNode(new) => self.replace_node(new),
-            Command::Refilled { node, directory } => self.refilled(*node, *directory),
+            Command::NodeRebuilt { node, directory } => self.node_rebuilt(*node, *directory),
             Command::RenewReplica { raft_group, replica } => self.renew_replica(*raft_group, *replica),
             Command::Reshape(reshape) => self.reshape(reshape),
         }

@@ -79,7 +79,7 @@ pub enum Command {
     /// Another directory takes the number of a node over whose disk is lost. Repeating it changes nothing.
     ReplaceNode(Member),
     /// A directory that took a number over has everything that was lost with the one before it. Repeating it changes nothing.
-    Refilled {
+    NodeRebuilt {
         /// The node.
         node: NodeId,
         /// The directory.
@@ -265,7 +265,7 @@ impl Command {
                 out.put_u64_le(raft_group.0);
                 out.put_u64_le(replica.0);
             }
-            Command::Refilled { node, directory } => {
+            Command::NodeRebuilt { node, directory } => {
                 out.put_u32_le(node.0);
                 out.put_slice(directory.as_bytes());
             }
@@ -305,7 +305,7 @@ impl Command {
             }
             (11, 1) => Command::SetOffline { node: NodeId(reader.u32()?), offline: read_flag(&mut reader)? },
             (12, 1) => Command::ReplaceNode(read_member(&mut reader)?),
-            (13, 1) => Command::Refilled { node: NodeId(reader.u32()?), directory: reader.uuid()? },
+            (13, 1) => Command::NodeRebuilt { node: NodeId(reader.u32()?), directory: reader.uuid()? },
             (14, 1) => Command::RenewReplica {
                 raft_group: RaftGroupId(reader.u64()?),
                 replica: ReplicaId(reader.u64()?),
@@ -345,7 +345,7 @@ impl Command {
             Command::SetNodeState { .. } => 10,
             Command::SetOffline { .. } => 11,
             Command::ReplaceNode(_) => 12,
-            Command::Refilled { .. } => 13,
+            Command::NodeRebuilt { .. } => 13,
             Command::RenewReplica { .. } => 14,
             Command::Reshape(reshape) => reshape.kind(),
         }

@@ -20,7 +20,7 @@ pub struct Node {
     /// It has joined, or another directory had the number before: what this one has came to it from others.
     pub is_later: bool,
     /// It has not yet everything again that was lost with its disk.
-    pub is_lacking: bool,
+    pub is_rebuilding: bool,
     /// The directory's shards, fixed when it is formatted.
     pub shards: u16,
     /// Whether it takes new replicas.
@@ -121,7 +121,7 @@ impl Node {
             id,
             directory,
             is_later: false,
-            is_lacking: false,
+            is_rebuilding: false,
             shards,
             state: NodeState::Active,
             offline: false,
@@ -177,7 +177,7 @@ impl Node {
         out.put_u8(self.state as u8);
         out.put_u8(self.offline.into());
         out.put_u8(self.is_later.into());
-        out.put_u8(self.is_lacking.into());
+        out.put_u8(self.is_rebuilding.into());
         out.put_u8(self.addresses.is_some().into());
         if let Some(addresses) = &self.addresses {
             put_string(out, &self.rack);
@@ -194,7 +194,7 @@ impl Node {
     pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
         let mut node = Node::born(&read_member(reader)?);
         let state = NodeState::read(reader)?;
-        let (offline, is_later, is_lacking) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
+        let (offline, is_later, is_rebuilding) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
         let (rack, addresses) = match read_flag(reader)? {
             false => (String::new(), None),
             true => (reader.string()?.to_string(), Some(Addresses::read(reader)?)),
@@ -203,7 +203,7 @@ impl Node {
             (node.votes, node.throttles) = (read_flag(reader)?, [reader.u64()?, reader.u64()?]);
             node.joined_at = read_flag(reader)?.then(|| Address::read(reader)).transpose()?;
         }
-        Ok(Node { state, offline, is_later, is_lacking, rack, addresses, ..node })
+        Ok(Node { state, offline, is_later, is_rebuilding, rack, addresses, ..node })
     }
 }
 

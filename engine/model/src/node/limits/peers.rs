@@ -44,11 +44,11 @@ pub const PEER_REASON_BYTES_MAX: usize = 512;
 /// The longest question or answer at the door: where all nodes of the largest cluster are.
 pub const PEER_INQUIRY_BYTES_MAX: usize = 64 << 10;
 /// Missing records come in pieces of this size, one at a time for each shard: an ack may have to wait for one.
-pub const FILL_PIECE_BYTES: usize = 256 << 10;
+pub const BACKFILL_CHUNK_BYTES: usize = 256 << 10;
 /// So fast a shard reads what it has stored to look for rot: 2.5 TB a week.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Segments of missing records are no larger: a restart asks again for what is in none.
-pub const FILL_SEGMENT_BYTES: u64 = 64 << 20;
+pub const BACKFILL_SEGMENT_BYTES: u64 = 64 << 20;
 
 const _: () = assert!(
     PEER_FRAME_MESSAGES_MAX * 64 + PEER_FRAME_BYTES + PEER_MESSAGE_BYTES_MAX < PEER_FRAME_BYTES_MAX,

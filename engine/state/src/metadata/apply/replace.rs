@@ -31,15 +31,15 @@ impl Metadata {
             shards,
             batch_bytes_max,
             is_later: true,
-            is_lacking: true,
+            is_rebuilding: true,
             ..old
         }))
     }
 
-    pub(super) fn refilled(&mut self, id: NodeId, directory: Uuid) -> Result<Outcome> {
+    pub(super) fn node_rebuilt(&mut self, id: NodeId, directory: Uuid) -> Result<Outcome> {
         let node = self.node(id)?;
-        let is_lacking = node.is_lacking && node.directory != directory;
-        let node = Node { is_lacking, ..node.clone() };
+        let is_rebuilding = node.is_rebuilding && node.directory != directory;
+        let node = Node { is_rebuilding, ..node.clone() };
         Ok(self.put_node(node))
     }
 
@@ -53,7 +53,7 @@ impl Metadata {
         if partition.replicas.len() == 1 {
             return Err(invalid("nobody else has what a partition's only replica has: see `flumen repair`"));
         }
-        if let Some(other) = view.nodes().iter().find(|node| node.is_lacking && node.id != replica.node) {
+        if let Some(other) = view.nodes().iter().find(|node| node.is_rebuilding && node.id != replica.node) {
             let message =
                 format!("node {} may still need what the damaged replica has: it goes after that", other.id);
             return Err(Error::new(Code::Busy, message));
@@ -77,7 +77,7 @@ impl Metadata {
             ));
         }
         // Some groups may still count on the lost disk: with two of them they would never have a leader again.
-        if let Some(other) = self.tables.nodes.iter().find(|node| node.is_lacking && node.id != old.id) {
+        if let Some(other) = self.tables.nodes.iter().find(|node| node.is_rebuilding && node.id != old.id) {
             return Err(Error::new(
                 Code::Busy,
                 format!(

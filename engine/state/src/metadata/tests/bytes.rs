@@ -48,7 +48,7 @@ fn clustered() -> Vec<(Command, &'static str)> {
             "0c00 0100 03000000 000000000000000000000000000000d3 0200 03100000",
         ),
         (
-            Command::Refilled { node: NodeId(3), directory: DIRECTORY },
+            Command::NodeRebuilt { node: NodeId(3), directory: DIRECTORY },
             "0d00 0100 03000000 000000000000000000000000000000d1",
         ),
         (

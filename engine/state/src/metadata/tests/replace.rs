@@ -52,12 +52,12 @@ fn one_disk_is_replaced_after_the_other() {
     let early = raft_group.refused(next.clone());
     assert!(early.code == Code::Busy && early.message.contains("node 2 has not everything"), "{early}");
     let old = member(2, 1).directory;
-    assert_eq!(raft_group.run(Command::Refilled { node: NodeId(2), directory: old }), Outcome::Unchanged);
+    assert_eq!(raft_group.run(Command::NodeRebuilt { node: NodeId(2), directory: old }), Outcome::Unchanged);
     // It may lose its disk again meanwhile.
     let again = Uuid::from_u128(0x97);
     assert_eq!(raft_group.run(Command::ReplaceNode(Member { directory: again, ..new(2, 1) })), Outcome::Node);
     raft_group.refused(next.clone());
-    assert_eq!(raft_group.run(Command::Refilled { node: NodeId(2), directory: again }), Outcome::Node);
+    assert_eq!(raft_group.run(Command::NodeRebuilt { node: NodeId(2), directory: again }), Outcome::Node);
     assert_eq!(raft_group.run(next), Outcome::Node);
 }
 

@@ -7,29 +7,29 @@ use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::batch::{Batches, Stop};
-use flumen_model::node::limits::FILL_SEGMENT_BYTES;
+use flumen_model::node::limits::BACKFILL_SEGMENT_BYTES;
 use flumen_model::{Code, Error, Offset, Result};
 use std::rc::Rc;
 
 /// One group's missing records on their way.
-pub struct Filling<B: IoBackend> {
+pub struct Backfill<B: IoBackend> {
     log: Rc<RaftGroupLog<B>>,
-    part: Rc<Segments<B>>,
+    staged: Rc<Segments<B>>,
     /// All that was missing below is in the part, or was deleted.
     next: Offset,
 }
 
-impl<B: IoBackend> Filling<B> {
+impl<B: IoBackend> Backfill<B> {
     /// What comes next: from its first offset on, and never beyond the second. `None` when nothing is missing.
-    pub fn wanted(&self) -> Option<(Offset, Offset)> {
+    pub fn next_range(&self) -> Option<(Offset, Offset)> {
         let (from, to) = self.log.missing().first().copied()?;
         Some((from.max(self.next), to)).filter(|(from, to)| from < to)
     }
 }
 
-impl<B: IoBackend> Drop for Filling<B> {
+impl<B: IoBackend> Drop for Backfill<B> {
     fn drop(&mut self) {
-        self.log.segments().iter().for_each(|segments| segments.end_part());
+        self.log.segments().iter().for_each(|segments| segments.end_staging());
     }
 }
 
@@ -38,9 +38,9 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Panics
     /// For a group without records.
-    pub async fn begin_fill(&self, log: &Rc<RaftGroupLog<B>>) -> Filling<B> {
-        let part = log.segments().expect("only records are ever missing").begin_part().await;
-        Filling { log: log.clone(), part, next: Offset(0) }
+    pub async fn begin_backfill(&self, log: &Rc<RaftGroupLog<B>>) -> Backfill<B> {
+        let staged = log.segments().expect("only records are ever missing").begin_staging().await;
+        Backfill { log: log.clone(), staged, next: Offset(0) }
     }
 
     /// Takes whole batches that follow on what is wanted, and reach to `end` with whatever gap is behind them.
@@ -48,24 +48,24 @@ impl<B: IoBackend> ShardLog<B> {
     /// # Errors
     /// [`Code::Corrupt`] for what is none, and nothing is taken: ask somebody else. [`Code::DiskFull`] may be tried again with
     /// nothing, anything else is a failed device.
-    pub async fn fill(
+    pub async fn backfill(
         &self,
-        filling: &mut Filling<B>,
+        backfill: &mut Backfill<B>,
         (runs, end): (&[Bytes], Offset),
         events: &dyn LogEvents,
     ) -> Result<()> {
-        if let Some((from, to)) = filling.wanted() {
-            let batches = checked(runs, (from, to.min(end)))?;
-            batches.into_iter().for_each(|batch| filling.part.push(batch));
-            filling.next = end.clamp(from, to);
+        if let Some((from, to)) = backfill.next_range() {
+            let batches = validate_batches(runs, (from, to.min(end)))?;
+            batches.into_iter().for_each(|batch| backfill.staged.push(batch));
+            backfill.next = end.clamp(from, to);
         }
-        let (log, part) = (&filling.log, &filling.part);
+        let (log, staged) = (&backfill.log, &backfill.staged);
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
-        part.spread(&self.backend, true, roll).await?;
-        part.evict(usize::MAX);
-        let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(FILL_SEGMENT_BYTES);
-        match filling.wanted().is_none() || part.stored_bytes() >= segment_bytes {
-            true => self.join(filling, events).await,
+        staged.spread(&self.backend, true, roll).await?;
+        staged.evict(usize::MAX);
+        let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(BACKFILL_SEGMENT_BYTES);
+        match backfill.next_range().is_none() || staged.stored_bytes() >= segment_bytes {
+            true => self.commit_backfill(backfill, events).await,
             false => Ok(()),
         }
     }
@@ -74,20 +74,20 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// As [`ShardLog::fill`].
-    pub async fn join(&self, filling: &Filling<B>, events: &dyn LogEvents) -> Result<()> {
-        let Filling { log, part, next } = filling;
+    pub async fn commit_backfill(&self, backfill: &Backfill<B>, events: &dyn LogEvents) -> Result<()> {
+        let Backfill { log, staged, next } = backfill;
         let is_known = log.missing().first().is_none_or(|(from, _)| from >= next);
-        if is_known && part.stored_bytes() == 0 {
+        if is_known && staged.stored_bytes() == 0 {
             return Ok(());
         }
-        part.finish(&self.backend).await?;
+        staged.finish(&self.backend).await?;
         self.spread(log, events, true).await?;
         let segments = log.segments().expect("only records are ever missing");
-        if !segments.join(&self.backend, part).await? {
+        if !segments.merge_staged(&self.backend, staged).await? {
             return Err(Error::new(Code::DiskFull, "older records are in no segment yet, for lack of space"));
         }
         // In the same turn: a checkpoint has both or none.
-        log.note_filled(*next);
+        log.note_backfilled(*next);
         // Retention may have passed some of it on its way.
         segments.trim(&self.backend, log.log_start()).await?;
         self.checkpoint(log, events).await
@@ -116,14 +116,14 @@ impl<B: IoBackend> ShardLog<B> {
         (from, to): (Offset, Offset),
         (runs, end): (&[Bytes], Offset),
     ) -> Result<()> {
-        let batches = checked(runs, (from, to.min(end)))?;
+        let batches = validate_batches(runs, (from, to.min(end)))?;
         let segments = log.segments().expect("only records are ever damaged");
         segments.rewrite(&self.backend, &batches, end.clamp(from, to)).await
     }
 }
 
 /// The batches of some runs, if they are whole, sound and in order within a range.
-pub(super) fn checked(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
+pub(super) fn validate_batches(runs: &[Bytes], (from, to): (Offset, Offset)) -> Result<Vec<BatchRef>> {
     let refuse = |what: &str| Error::new(Code::Corrupt, format!("records from another replica {what}"));
     let (mut batches, mut next) = (Vec::new(), from);
     for run in runs {

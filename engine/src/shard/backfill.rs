@@ -9,9 +9,9 @@ use crate::raft_replica::{RaftReplica, Records};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_log::segment::ReadBudget;
-use flumen_log::{Filling, RaftGroupLog};
+use flumen_log::{Backfill, RaftGroupLog};
 use flumen_model::batch::Batches;
-use flumen_model::node::limits::FILL_PIECE_BYTES;
+use flumen_model::node::limits::BACKFILL_CHUNK_BYTES;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_replication::Driver;
 use std::ops::Bound;
@@ -19,15 +19,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The pause after a question that nobody could answer.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Another partition has its turn after so many of those.
 const FAILURES_MAX: usize = 8;
 
 /// A shard fills one replica of each kind at a time: no repair waits for a move, which may be large and throttled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum BackfillLane {
     Repair,
-    Move,
+    Reassignment,
     /// Replicas that [block their partition](blocks_partition) wait for neither.
     Urgent,
 }
@@ -35,7 +35,7 @@ pub(super) enum Lane {
 impl<B: IoBackend> Shard<B> {
     /// Offsets of committed records that replicas here lack.
     pub fn records_missing(&self) -> u64 {
-        let lacking = self.copies.lacking.borrow();
+        let lacking = self.copies.incomplete.borrow();
         let logs = lacking.iter().filter_map(|raft_group| self.log.raft_group(*raft_group));
         logs.flat_map(|log| log.missing()).map(|(from, to)| to.0 - from.0).sum()
     }
@@ -60,64 +60,71 @@ impl<B: IoBackend> Shard<B> {
         (from, to): (Offset, Offset),
     ) -> Result<Records> {
         let partition = self.partition(raft_group)?;
-        let end = reach(&partition.log, from, to)?;
+        let end = readable_end(&partition.log, from, to)?;
         let segments = partition.log.segments().expect("a partition has segments");
-        let read = segments.read(&self.backend, budget, from, end, FILL_PIECE_BYTES).await;
+        let read = segments.read(&self.backend, budget, from, end, BACKFILL_CHUNK_BYTES).await;
         let runs = self.check_read(&partition, read).await?;
         let last = runs.last().and_then(|run| Batches::new(run).last().map(|batch| batch.next_offset()));
         Ok(Records { runs, end: last.unwrap_or(end) })
     }
 
     /// Goes on with what is missing, unless that is under way.
-    pub(super) fn fill_some(self: &Rc<Self>) {
-        if !self.copies.lacking.borrow().is_empty() && self.copies.sources.borrow().is_some() {
-            [Lane::Urgent, Lane::Repair, Lane::Move].into_iter().for_each(|lane| self.fill_next(lane));
+    pub(super) fn start_backfills(self: &Rc<Self>) {
+        if !self.copies.incomplete.borrow().is_empty() && self.copies.sources.borrow().is_some() {
+            [BackfillLane::Urgent, BackfillLane::Repair, BackfillLane::Reassignment]
+                .into_iter()
+                .for_each(|lane| self.start_next_backfill(lane));
         }
     }
 
     /// The move that brings a group's replica here, unless it makes good the loss of another one.
-    fn errand<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
+    fn planned_reassignment<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
         let moving = view.partition(raft_group)?.1.moving.as_deref()?;
         (!moving.before.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.before))
             .then_some(moving)
     }
 
-    fn fill_next(self: &Rc<Self>, lane: Lane) {
-        let (last, is_busy) = self.copies.filled[lane as usize].get();
+    fn start_next_backfill(self: &Rc<Self>, lane: BackfillLane) {
+        let (last, is_busy) = self.copies.lanes[lane as usize].get();
         if is_busy {
             return;
         }
         let next = {
-            let (lacking, view) = (self.copies.lacking.borrow(), self.view.borrow());
-            let by_turns =
+            let (lacking, view) = (self.copies.incomplete.borrow(), self.view.borrow());
+            let round_robin =
                 lacking.range((Bound::Excluded(last), Bound::Unbounded)).chain(lacking.range(..=last));
             let fits = |raft_group: RaftGroupId| match lane {
-                Lane::Urgent => self.with_replica(raft_group, blocks_partition) == Some(true),
-                _ => self.errand(&view, raft_group).is_some() == (lane == Lane::Move),
+                BackfillLane::Urgent => self.with_replica(raft_group, blocks_partition) == Some(true),
+                _ => {
+                    self.planned_reassignment(&view, raft_group).is_some()
+                        == (lane == BackfillLane::Reassignment)
+                }
             };
-            by_turns.copied().find(|raft_group| fits(*raft_group) && !self.copies.is_filling(*raft_group))
+            round_robin
+                .copied()
+                .find(|raft_group| fits(*raft_group) && !self.copies.is_backfilling(*raft_group))
         };
         let Some(next) = next else { return };
-        self.copies.lacking.borrow_mut().remove(&next);
+        self.copies.incomplete.borrow_mut().remove(&next);
         let Ok(partition) = self.partition(next) else { return };
-        self.copies.filled[lane as usize].set((next, true));
+        self.copies.lanes[lane as usize].set((next, true));
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            if let Err(error) = this.fill(&partition).await {
+            if let Err(error) = this.backfill(&partition).await {
                 tracing::warn!(group = next.0, %error, "missing records are still to come");
-                this.backend.sleep(ASK_AGAIN).await;
+                this.backend.sleep(RETRY_INTERVAL).await;
                 // What had come and found no place.
                 let segments = partition.log.segments().expect("a partition has segments");
                 drop(segments.remove_orphans(&this.backend).await);
                 // Nobody else looks at a group that rests.
-                this.copies.lacks(next);
+                this.copies.mark_incomplete(next);
             }
-            this.copies.filled[lane as usize].set((next, false));
+            this.copies.lanes[lane as usize].set((next, false));
         }));
     }
 
     /// Has damaged records written again where they lie.
-    async fn mend(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+    async fn repair_corrupt_records(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
         let mut failures = 0;
         while let Some(range) = self.log.next_rewrite_range(&partition.log).await?
             && !partition.closed.get()
@@ -125,85 +132,85 @@ impl<B: IoBackend> Shard<B> {
         {
             let began = self.backend.now();
             let piece = async {
-                let Records { runs, end } = self.ask_others(partition, range, failures).await?;
+                let Records { runs, end } = self.fetch_from_replica(partition, range, failures).await?;
                 self.log.rewrite(&partition.log, range, (&runs, end)).await?;
                 Ok(runs.iter().map(|run| run.len()).sum())
             };
             match piece.await {
                 Ok(bytes) => {
                     failures = 0;
-                    self.pause_behind(partition, bytes, began).await;
+                    self.throttle_after(partition, bytes, began).await;
                 }
                 Err(error) if failures == FAILURES_MAX => return Err(error),
                 Err(_) => {
                     failures += 1;
-                    self.backend.sleep(ASK_AGAIN).await;
+                    self.backend.sleep(RETRY_INTERVAL).await;
                 }
             }
         }
         Ok(())
     }
 
-    async fn fill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
-        self.mend(partition).await?;
-        let mut filling = self.log.begin_fill(&partition.log).await;
+    async fn backfill(self: &Rc<Self>, partition: &Partition<B>) -> Result<()> {
+        self.repair_corrupt_records(partition).await?;
+        let mut progress = self.log.begin_backfill(&partition.log).await;
         // Whoever has answered is asked again: another one may be a newcomer too, or dead.
         let (mut failures, mut turn) = (0, 0);
-        while let Some(range) = filling.wanted()
+        while let Some(range) = progress.next_range()
             && !partition.closed.get()
             && !self.closing.get()
         {
             let began = self.backend.now();
-            match self.fill_piece(partition, &mut filling, range, turn).await {
+            match self.backfill_chunk(partition, &mut progress, range, turn).await {
                 Ok(bytes) => {
                     failures = 0;
-                    self.pause_behind(partition, bytes, began).await;
+                    self.throttle_after(partition, bytes, began).await;
                 }
                 Err(error) if failures == FAILURES_MAX => {
-                    self.log.join(&filling, &**self).await?;
+                    self.log.commit_backfill(&progress, &**self).await?;
                     return Err(error);
                 }
                 Err(_) => {
                     (failures, turn) = (failures + 1, turn + 1);
-                    self.backend.sleep(ASK_AGAIN).await;
+                    self.backend.sleep(RETRY_INTERVAL).await;
                 }
             }
         }
         if partition.closed.get() || self.closing.get() {
             return Ok(());
         }
-        self.log.join(&filling, &**self).await?;
+        self.log.commit_backfill(&progress, &**self).await?;
         tracing::info!(group = partition.raft_group().0, "a replica has all of its records again");
         Ok(())
     }
 
-    async fn fill_piece(
+    async fn backfill_chunk(
         self: &Rc<Self>,
         partition: &Partition<B>,
-        filling: &mut Filling<B>,
+        progress: &mut Backfill<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<usize> {
         if self.log.is_full() {
             return Err(Error::new(Code::DiskFull, "the disk is full"));
         }
-        let (end, is_given_up) = self.copies.next_piece(partition.raft_group(), range);
+        let (end, is_given_up) = self.copies.next_chunk(partition.raft_group(), range);
         let Records { runs, end } = match is_given_up {
             true => Records { runs: Vec::new(), end },
-            false => self.ask_others(partition, (range.0, end), turn).await?,
+            false => self.fetch_from_replica(partition, (range.0, end), turn).await?,
         };
-        self.log.fill(filling, (&runs, end), &**self).await?;
+        self.log.backfill(progress, (&runs, end), &**self).await?;
         Ok(runs.iter().map(|run| run.len()).sum())
     }
 
     /// Asks one of the other replicas for records, by turns.
-    async fn ask_others(
+    async fn fetch_from_replica(
         &self,
         partition: &Partition<B>,
         range: (Offset, Offset),
         turn: usize,
     ) -> Result<Records> {
-        let nobody = || Error::new(Code::NotReady, "no other replica answers");
+        let unavailable = || Error::new(Code::NotReady, "no other replica answers");
         let (mut others, sources, view) =
             (partition.others(), self.copies.sources.borrow().clone(), self.view());
         let moving = view.partition(partition.raft_group()).and_then(|(_, placed)| placed.moving.as_ref());
@@ -213,13 +220,13 @@ impl<B: IoBackend> Shard<B> {
                 moving.is_some_and(|moving| !moving.before.contains(place)),
             )
         });
-        let at = others.get(turn % others.len().max(1)).copied().ok_or_else(nobody)?;
-        let asked = sources.ok_or_else(nobody)?.records(at, partition.raft_group(), range);
-        timeout(&self.backend, ANSWER_WITHIN, asked).await.map_err(|_| nobody())?
+        let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
+        let response = sources.ok_or_else(unavailable)?.records(at, partition.raft_group(), range);
+        timeout(&self.backend, ANSWER_WITHIN, response).await.map_err(|_| unavailable())?
     }
 
     /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.
-    async fn pause_behind(&self, partition: &Partition<B>, bytes: usize, began: Mono) {
+    async fn throttle_after(&self, partition: &Partition<B>, bytes: usize, began: Mono) {
         if blocks_partition(partition) {
             return;
         }
@@ -228,21 +235,21 @@ impl<B: IoBackend> Shard<B> {
         self.copies.paced_until.set(paced);
         while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
             let until = self
-                .throttle(partition.raft_group())
+                .reassignment_rate(partition.raft_group())
                 .map_or(paced, |rate| paced.max(began.plus(time_at(rate))));
             match until.since(self.backend.now()) {
                 Duration::ZERO => return,
-                left => self.backend.sleep(left.min(ASK_AGAIN)).await,
+                left => self.backend.sleep(left.min(RETRY_INTERVAL)).await,
             }
         }
     }
 
     /// This shard's part of what Kafka's tools allow a partition that moves, in bytes a second.
-    fn throttle(&self, raft_group: RaftGroupId) -> Option<u64> {
+    fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.view.borrow();
-        let (moving, own) = (self.errand(&view, raft_group)?, view.node(self.node)?);
-        let givers = moving.before.iter().filter_map(|(node, _)| view.node(*node));
-        let rates = givers
+        let (moving, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
+        let sources = moving.before.iter().filter_map(|(node, _)| view.node(*node));
+        let rates = sources
             .map(|node| node.throttles[Side::Leader as usize])
             .chain([own.throttles[Side::Follower as usize]]);
         rates.filter(|rate| *rate > 0).min().map(|rate| rate / u64::from(own.shards))
@@ -256,7 +263,7 @@ pub(super) fn blocks_partition<B: IoBackend>(replica: &dyn RaftReplica<B>) -> bo
 }
 
 /// How far the records from an offset on are here without a gap that others may have filled.
-fn reach<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
+fn readable_end<B: IoBackend>(log: &RaftGroupLog<B>, from: Offset, to: Offset) -> Result<Offset> {
     let state = log.state();
     let missing = state.holes.iter().find(|(_, end)| *end > from).map(|(first, _)| *first);
     let corruption = state.corrupt_range.map(|corruption| corruption.from);
