@@ -2,7 +2,7 @@
 //! at anything but the rounds of one run.
 
 use crate::measure::figures::Figure;
-use crate::measure::{Claim, Sense, Series, Spread};
+use crate::measure::{Claim, RoundStats, Sense, Series};
 
 /// What a figure is divided by before it is held against the limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,9 @@ impl Limit {
         let mut claim = Claim::judge(self.name(), self.part, self.sense, self.limit, &ratios);
         let beside = all.iter().filter_map(|series| beside(series, self.part));
         claim.beside = beside
-            .filter_map(|backend| Some((backend.to_owned(), Spread::of(self.ratios(all, backend)?)?.median)))
+            .filter_map(|backend| {
+                Some((backend.to_owned(), RoundStats::of(self.ratios(all, backend)?)?.median))
+            })
             .collect();
         Some(claim.over(part.journal()))
     }

@@ -19,7 +19,7 @@ fn a_limit_against_several_bases_takes_the_least_of_each_round() {
     ];
     let limit = Limit::at_least("part", Figure::Bytes, 0.7, vec![Base::Part("loopback"), Base::Part("disk")]);
     let claim = limit.judge(&all).unwrap();
-    assert_eq!(claim.measured, Spread { min: 0.5, median: 0.5, max: 1.0 });
+    assert_eq!(claim.measured, RoundStats { min: 0.5, median: 0.5, max: 1.0 });
     assert!(!claim.within());
     assert_eq!(claim.name, "part bytes/s ÷ min(loopback, disk)");
 }

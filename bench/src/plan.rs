@@ -8,7 +8,7 @@ use crate::floor::{BackendEntry, FileSizes, Pins, Stage};
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
 use crate::measure::journal::TURNS_MIN;
-use crate::measure::{Part, Series, Spread, Verdict, run_rounds};
+use crate::measure::{Part, RoundStats, Series, Verdict, run_rounds};
 use crate::profile;
 use crate::report::progress::Progress;
 use crate::report::units::plural;
@@ -169,7 +169,7 @@ fn notes(document: &Document, all: &[Series], ground: &Ground) -> Vec<String> {
     let mut notes = Vec::new();
     let shares =
         all.iter().flat_map(|series| series.samples.iter().map(|sample| sample.account.other_share()));
-    if let Some(busy) = Spread::of(shares).filter(|share| share.median > BUSY_SHARE) {
+    if let Some(busy) = RoundStats::of(shares).filter(|share| share.median > BUSY_SHARE) {
         let (median, max) = (busy.median * 100.0, busy.max * 100.0);
         notes.push(format!(
             "the machine was busy with other work ({median:.0} % of its CPU in the median part, {max:.0} % in the \

@@ -170,7 +170,7 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
             "padding_bytes": written.padding,
             "slow_us": written.slow_us,
         },
-        "spread_bytes": stats.spread_bytes,
+        "spread_bytes": stats.segment_flush_bytes,
         "written_once_bytes": stats.written_once_bytes,
         "checkpoints": stats.checkpoints,
         "journal_files_freed": stats.files_freed,

@@ -4,7 +4,7 @@
 use super::findings::Anomaly;
 use super::scene::Scene;
 use crate::args::Common;
-use crate::measure::Spread;
+use crate::measure::RoundStats;
 use crate::report::units::{latency, plural};
 use crate::report::{Facts, document::utc};
 use crate::sys;
@@ -113,7 +113,7 @@ impl Report {
             let same = self.rounds.iter().filter(|one| one.fault == round.fault);
             let times: Vec<f64> = same.map(|one| f64::from(one.stopped_ms)).collect();
             let rounds = times.len();
-            let spread = Spread::of(times).expect("the round itself is one");
+            let spread = RoundStats::of(times).expect("the round itself is one");
             let stopped = Stopped { rounds, median_ms: spread.median, worst_ms: spread.max };
             self.stopped.insert(round.fault, stopped);
         }

@@ -1,7 +1,7 @@
 //! What growth has found: curves of time and memory over size, as JSON, as text and as a page. Pure.
 
 use super::works::{Found, Step};
-use crate::measure::Spread;
+use crate::measure::RoundStats;
 use crate::report::plot::{self, Line};
 use crate::report::{Facts, html, units};
 use serde::Serialize;
@@ -15,10 +15,10 @@ const TENFOLD_MAX: f64 = 12.5;
 #[derive(Clone, Debug, Serialize)]
 struct Point {
     size: u64,
-    seconds: Spread,
-    cpu_seconds: Spread,
-    resident_bytes: Spread,
-    disk_seconds: Option<Spread>,
+    seconds: RoundStats,
+    cpu_seconds: RoundStats,
+    resident_bytes: RoundStats,
+    disk_seconds: Option<RoundStats>,
 }
 
 /// One step of a work at all sizes.
@@ -29,11 +29,11 @@ struct Curve {
     unit: &'static str,
     points: Vec<Point>,
     /// The largest size's as multiples of those of a tenth of it, within each round.
-    tenfold_time: Spread,
-    tenfold_cpu: Spread,
-    tenfold_memory: Spread,
+    tenfold_time: RoundStats,
+    tenfold_cpu: RoundStats,
+    tenfold_memory: RoundStats,
     /// The same of the bare disk, for steps whose work is its bytes.
-    tenfold_disk: Option<Spread>,
+    tenfold_disk: Option<RoundStats>,
     holds: bool,
 }
 
@@ -54,8 +54,8 @@ impl Curve {
         let (seconds, memory) = (|one: &Found| one.seconds, |one: &Found| one.resident_bytes as f64);
         let cpu = |one: &Found| one.cpu_seconds;
         let point = |&size: &u64| {
-            let of = |get: fn(&Found) -> f64| Spread::of(at(size).map(get));
-            let disk_seconds = Spread::of(at(size).filter_map(|one| one.disk_seconds));
+            let of = |get: fn(&Found) -> f64| RoundStats::of(at(size).map(get));
+            let disk_seconds = RoundStats::of(at(size).filter_map(|one| one.disk_seconds));
             Some(Point {
                 size,
                 seconds: of(seconds)?,
@@ -67,10 +67,11 @@ impl Curve {
         let [.., tenth, largest] = sizes[..] else { return None };
         let rounds = || at(largest).zip(at(tenth));
         let tenfold = |get: fn(&Found) -> f64| {
-            Spread::of(rounds().map(|(much, little)| get(much) / get(little).max(1e-9)))
+            RoundStats::of(rounds().map(|(much, little)| get(much) / get(little).max(1e-9)))
         };
-        let tenfold_disk =
-            Spread::of(rounds().filter_map(|(much, little)| Some(much.disk_seconds? / little.disk_seconds?)));
+        let tenfold_disk = RoundStats::of(
+            rounds().filter_map(|(much, little)| Some(much.disk_seconds? / little.disk_seconds?)),
+        );
         let (tenfold_time, tenfold_cpu, tenfold_memory) =
             (tenfold(seconds)?, tenfold(cpu)?, tenfold(memory)?);
         let holds = tenfold_time.median.max(tenfold_memory.median) <= TENFOLD_MAX;
@@ -96,7 +97,7 @@ impl Curve {
     }
 
     fn verdict(&self) -> String {
-        let times = |of: Spread| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
+        let times = |of: RoundStats| format!("{:.1} ({:.1}–{:.1})", of.median, of.min, of.max);
         let (time, memory) = (times(self.tenfold_time), times(self.tenfold_memory));
         let (verdict, cpu) = (if self.holds { "holds" } else { "MISSED" }, times(self.tenfold_cpu));
         let disk =

@@ -106,12 +106,12 @@ fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
 /// Waits until most of what was acked lies in segments: a little fits into journal and cache, and would be timed without the
 /// making of its files.
 fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
-    let (mut spread, mut since) = (0, Instant::now());
-    while spread < bytes / 10 * 9 && since.elapsed() < SPREAD_PATIENCE {
+    let (mut flushed, mut since) = (0, Instant::now());
+    while flushed < bytes / 10 * 9 && since.elapsed() < SPREAD_PATIENCE {
         thread::sleep(Duration::from_millis(10));
-        let now = node.counters()?.bytes_spread;
-        if now > spread {
-            (spread, since) = (now, Instant::now());
+        let now = node.counters()?.segment_flush_bytes;
+        if now > flushed {
+            (flushed, since) = (now, Instant::now());
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! never be called kept on fewer rounds than [`ROUNDS_MIN`].
 
 use super::journal::{JournalTurns, TURNS_MIN};
-use super::spread::Spread;
+use super::round_stats::RoundStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub struct Claim {
     /// The limit.
     pub limit: f64,
     /// What the rounds measured.
-    pub measured: Spread,
+    pub measured: RoundStats,
     /// The medians of the same on the hosts that were measured beside, by their names.
     #[serde(default)]
     pub beside: BTreeMap<String, f64>,
@@ -61,7 +61,7 @@ impl Claim {
     /// # Panics
     /// Without rounds: a claim about nothing is a bug of the caller.
     pub fn judge(name: impl Into<String>, part: &str, sense: Sense, limit: f64, values: &[f64]) -> Claim {
-        let measured = Spread::of(values.iter().copied()).expect("a claim needs rounds");
+        let measured = RoundStats::of(values.iter().copied()).expect("a claim needs rounds");
         let within = match sense {
             Sense::AtMost => measured.median <= limit,
             Sense::AtLeast => measured.median >= limit,

@@ -34,7 +34,7 @@ pub struct ServerCounters {
     /// Times that the journal was filled, of the shard whose journal was filled most often.
     pub turns: f64,
     /// Bytes moved to segments.
-    pub bytes_spread: u64,
+    pub segment_flush_bytes: u64,
     /// Checkpoints taken.
     pub checkpoints: u64,
     /// Segments begun.
@@ -56,7 +56,7 @@ pub struct ServerCounters {
 impl AddAssign for ServerCounters {
     fn add_assign(&mut self, other: ServerCounters) {
         self.turns = self.turns.max(other.turns);
-        self.bytes_spread += other.bytes_spread;
+        self.segment_flush_bytes += other.segment_flush_bytes;
         self.checkpoints += other.checkpoints;
         self.rolls += other.rolls;
         self.deletions += other.deletions;
@@ -74,7 +74,7 @@ impl ServerCounters {
         let grown = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
         JournalTurns {
             turns: if self.turns < before.turns { self.turns } else { self.turns - before.turns },
-            bytes_spread: grown(self.bytes_spread, before.bytes_spread),
+            bytes_spread: grown(self.segment_flush_bytes, before.segment_flush_bytes),
             checkpoints: grown(self.checkpoints, before.checkpoints),
         }
     }
@@ -94,7 +94,7 @@ impl ServerCounters {
     pub fn activities(self, before: ServerCounters) -> impl Iterator<Item = (&'static str, Duration)> {
         let slow = Duration::from_micros(self.slow_us.saturating_sub(before.slow_us));
         let kinds = [
-            ("spread", self.bytes_spread > before.bytes_spread, Duration::ZERO),
+            ("spread", self.segment_flush_bytes > before.segment_flush_bytes, Duration::ZERO),
             ("checkpoint", self.checkpoints > before.checkpoints, Duration::ZERO),
             ("roll", self.rolls > before.rolls, Duration::ZERO),
             ("retention", self.deletions > before.deletions, Duration::ZERO),
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     fn at(turns: f64, bytes_spread: u64, checkpoints: u64) -> ServerCounters {
-        ServerCounters { turns, bytes_spread, checkpoints, ..ServerCounters::default() }
+        ServerCounters { turns, segment_flush_bytes: bytes_spread, checkpoints, ..ServerCounters::default() }
     }
 
     #[test]

@@ -5,8 +5,8 @@ use super::accounts::Account;
 use super::figures::{Figure, Figures, Ratios};
 use super::histogram::Histogram;
 use super::journal::JournalTurns;
+use super::round_stats::RoundStats;
 use super::server::{ServerFigures, ServerUse};
-use super::spread::Spread;
 use super::stalls::Stall;
 use flumen_model::error::Result;
 use std::time::Duration;
@@ -127,7 +127,7 @@ impl Series {
     /// median of maxima hides the worst.
     pub fn figures(&self) -> Figures {
         let rounds: Vec<Figures> = self.samples.iter().map(Sample::figures).collect();
-        let middle = |values: Vec<f64>| Spread::of(values).map_or(0.0, |spread| spread.median);
+        let middle = |values: Vec<f64>| RoundStats::of(values).map_or(0.0, |spread| spread.median);
         let median = |get: fn(&Figures) -> f64| middle(rounds.iter().map(get).collect());
         // A round without a latency says nothing about latencies.
         let timed =
@@ -147,9 +147,9 @@ impl Series {
     }
 
     /// How far the rounds lie apart in one figure.
-    pub fn spread(&self, figure: Figure) -> Option<Spread> {
+    pub fn round_stats(&self, figure: Figure) -> Option<RoundStats> {
         let values = self.samples.iter().map(|sample| sample.figures().get(figure));
-        Spread::of(values.filter(|value| *value > 0.0 || !figure.is_cost()))
+        RoundStats::of(values.filter(|value| *value > 0.0 || !figure.is_cost()))
     }
 
     /// All latencies of all rounds.
@@ -189,7 +189,7 @@ impl Ratios {
     /// The ratios of a result to both floors of the same rounds.
     pub fn of(result: &Series, floor: &Series, host_floor: &Series) -> Ratios {
         let median = |base: &Series, figure| {
-            Spread::of(result.ratios(base, figure)).map_or(0.0, |spread| spread.median)
+            RoundStats::of(result.ratios(base, figure)).map_or(0.0, |spread| spread.median)
         };
         Ratios {
             floor_p50: median(floor, Figure::P50),

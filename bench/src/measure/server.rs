@@ -2,7 +2,7 @@
 //! anything. Counts come in and figures go out; it must never read a counter itself.
 
 use super::histogram::round;
-use super::spread::Spread;
+use super::round_stats::RoundStats;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ impl ServerFigures {
     pub fn median(rounds: &[ServerFigures]) -> ServerFigures {
         let middle = |get: fn(&ServerFigures) -> f64| {
             let told = rounds.iter().map(get).filter(|value| *value > 0.0);
-            Spread::of(told).map_or(0.0, |spread| spread.median)
+            RoundStats::of(told).map_or(0.0, |spread| spread.median)
         };
         ServerFigures {
             cpu_us_per_ack: middle(|f| f.cpu_us_per_ack),

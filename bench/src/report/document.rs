@@ -3,7 +3,7 @@
 
 use super::facts::Facts;
 use crate::measure::figures::Figure;
-use crate::measure::{Account, Claim, Figures, JournalTurns, Point, Ratios, Series, Spread, Stall};
+use crate::measure::{Account, Claim, Figures, JournalTurns, Point, Ratios, RoundStats, Series, Stall};
 use crate::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ pub struct PartReport {
     /// Its figures: medians of the rounds.
     pub figures: Figures,
     /// How far the rounds lie apart, of the figures that it has.
-    pub spread: BTreeMap<String, Spread>,
+    pub spread: BTreeMap<String, RoundStats>,
     /// All latencies of all rounds as a curve.
     pub curve: Vec<Point>,
     /// Records a second over the time of the run, averaged over the rounds; empty where not kept.
@@ -82,8 +82,9 @@ impl PartReport {
             ("bytes_per_s", Figure::Bytes),
         ];
         let spread = wanted.into_iter().filter(|(_, figure)| figures.get(*figure) > 0.0);
-        let spread =
-            spread.filter_map(|(name, figure)| Some((name.to_owned(), series.spread(figure)?))).collect();
+        let spread = spread
+            .filter_map(|(name, figure)| Some((name.to_owned(), series.round_stats(figure)?)))
+            .collect();
         let mut account = Account::default();
         series.samples.iter().for_each(|sample| account += sample.account);
         PartReport {

@@ -5,7 +5,7 @@ use super::Facts;
 use super::document::{Document, PartReport};
 use super::plot::{self, Line};
 use super::units;
-use crate::measure::{Claim, Spread, Verdict};
+use crate::measure::{Claim, RoundStats, Verdict};
 use std::fmt::Write;
 
 const STYLE: &str = include_str!("page.css");
@@ -110,7 +110,7 @@ fn claims(page: &mut String, document: &Document) {
     }
     let _ = write!(page, "</tr></thead><tbody>");
     for claim in &document.claims {
-        let Spread { min, median, max } = claim.measured;
+        let RoundStats { min, median, max } = claim.measured;
         let class = match claim.verdict {
             Verdict::Holds => "good",
             Verdict::Missed => "bad",
@@ -134,7 +134,7 @@ fn claims(page: &mut String, document: &Document) {
 fn range(claim: &Claim) -> String {
     let high = claim.measured.max.max(claim.limit) * 1.1;
     let x = |value: f64| 4.0 + value.clamp(0.0, high) / high.max(1e-9) * 192.0;
-    let Spread { min, median, max } = claim.measured;
+    let RoundStats { min, median, max } = claim.measured;
     let class = if claim.within() { "good" } else { "bad" };
     format!(
         "<svg class=\"range {class}\" viewBox=\"0 0 200 20\" aria-hidden=\"true\">\

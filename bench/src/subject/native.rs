@@ -230,7 +230,7 @@ fn counters_of(json: &str) -> Result<(u64, ServerCounters)> {
     let count = |name: &str| state[name].as_u64().unwrap_or(0);
     let counters = ServerCounters {
         turns: turns(&state["journal"], count("written_once_bytes")).ok_or_else(odd)?,
-        bytes_spread: count("spread_bytes"),
+        segment_flush_bytes: count("spread_bytes"),
         checkpoints: count("checkpoints"),
         rolls: count("segments_rolled"),
         deletions: count("segments_deleted"),

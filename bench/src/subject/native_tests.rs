@@ -267,7 +267,7 @@ fn counters_are_read_by_name_and_may_be_fewer_but_for_the_turns() {
     let json =
         r#"{"shard":0,"journal":{"turns":3,"bytes":9},"spread_bytes":70,"checkpoints":4,"full":false}"#;
     let (_, counters) = counters_of(json).unwrap();
-    assert_eq!((counters.turns, counters.bytes_spread, counters.checkpoints), (3.0, 70, 4));
+    assert_eq!((counters.turns, counters.segment_flush_bytes, counters.checkpoints), (3.0, 70, 4));
     assert_eq!(counters.rolls, 0);
     let (_, exact) = counters_of(r#"{"journal":{"turns":3,"bytes":96,"capacity_bytes":64}}"#).unwrap();
     assert_eq!(exact.turns, 1.5);

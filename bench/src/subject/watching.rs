@@ -66,7 +66,7 @@ mod tests {
     fn what_goes_on_from_look_to_look_is_one_event() {
         let ms = Duration::from_millis;
         let at = |bytes_spread, checkpoints| ServerCounters {
-            bytes_spread,
+            segment_flush_bytes: bytes_spread,
             checkpoints,
             ..ServerCounters::default()
         };

@@ -27,7 +27,7 @@ pub struct RaftGroupLog<B: IoBackend> {
     checkpoint: Cell<Option<(u64, u64)>>,
     /// The file of the first part of a checkpoint whose last is not durable yet.
     parts_from: Cell<Option<u64>>,
-    pub(crate) spread_queued: Cell<bool>,
+    pub(crate) flush_queued: Cell<bool>,
     /// About what its last checkpoint since the start took of the journal.
     pub(crate) checkpoint_bytes: Cell<usize>,
     removed: Cell<bool>,
@@ -52,7 +52,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
             spans: RefCell::new(Vec::new()),
             checkpoint: Cell::new(None),
             parts_from: Cell::new(None),
-            spread_queued: Cell::new(false),
+            flush_queued: Cell::new(false),
             checkpoint_bytes: Cell::new(0),
             removed: Cell::new(false),
             life: Cell::new(0),

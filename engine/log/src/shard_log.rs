@@ -12,8 +12,8 @@ mod large;
 mod once;
 mod open;
 mod removal;
+mod segment_flusher;
 mod space;
-mod spreader;
 
 use crate::journal::{Journal, Ticket};
 use crate::raft_group_log::RaftGroupLog;
@@ -113,7 +113,7 @@ pub struct RollLimits {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogStats {
     /// Bytes written to segments.
-    pub spread_bytes: u64,
+    pub segment_flush_bytes: u64,
     /// Those of them that the journal only refers to.
     pub written_once_bytes: u64,
     /// Checkpoints written.
@@ -138,11 +138,11 @@ pub struct ShardLog<B: IoBackend> {
     in_flight: RefCell<VecDeque<(Ticket, InFlight)>>,
     /// Groups by the journal file that their frames are in.
     by_file: RefCell<BTreeMap<u64, Vec<RaftGroupId>>>,
-    spread_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
+    flush_queue: RefCell<VecDeque<Rc<RaftGroupLog<B>>>>,
     cache_order: RefCell<VecDeque<(Rc<RaftGroupLog<B>>, usize)>>,
     cached_bytes: Cell<usize>,
     /// Wakes the spreader, the checkpointer and whoever waits for room.
-    spread_wake: Notify,
+    flush_wake: Notify,
     checkpoint_wake: Notify,
     room: Notify,
     pub(crate) budget: Rc<ReadBudget>,
@@ -184,10 +184,10 @@ impl<B: IoBackend> ShardLog<B> {
             raft_groups: RefCell::new(raft_groups),
             in_flight: RefCell::default(),
             by_file: RefCell::new(by_file),
-            spread_queue: RefCell::default(),
+            flush_queue: RefCell::default(),
             cache_order: RefCell::default(),
             cached_bytes: Cell::new(0),
-            spread_wake: Notify::new(),
+            flush_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
             room: Notify::new(),
             budget,
@@ -351,7 +351,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Counts what recovery left in a group's memory.
     pub(crate) fn adopt(&self, log: &Rc<RaftGroupLog<B>>) {
-        log.spread_queued.set(false);
+        log.flush_queued.set(false);
         let bytes = log.segments().map_or(0, Segments::cached_bytes);
         if bytes > 0 {
             self.cache(log, bytes);
@@ -367,19 +367,19 @@ impl<B: IoBackend> ShardLog<B> {
             _ => order.push_back((log.clone(), bytes)),
         }
         drop(order);
-        let unspread = log.segments().map_or(0, Segments::unspread_bytes);
-        if unspread >= self.spec.limits.spread_bytes as u64 {
-            self.queue_spread(log);
+        let unflushed = log.segments().map_or(0, Segments::unflushed_bytes);
+        if unflushed >= self.spec.limits.spread_bytes as u64 {
+            self.queue_flush(log);
         }
         if total > self.spec.limits.cache_bytes {
-            self.spread_wake.notify_one();
+            self.flush_wake.notify_one();
         }
     }
 
-    pub(crate) fn queue_spread(&self, log: &Rc<RaftGroupLog<B>>) {
-        if !log.spread_queued.replace(true) {
-            self.spread_queue.borrow_mut().push_back(log.clone());
-            self.spread_wake.notify_one();
+    pub(crate) fn queue_flush(&self, log: &Rc<RaftGroupLog<B>>) {
+        if !log.flush_queued.replace(true) {
+            self.flush_queue.borrow_mut().push_back(log.clone());
+            self.flush_wake.notify_one();
         }
     }
 
@@ -393,7 +393,7 @@ impl<B: IoBackend> ShardLog<B> {
     pub fn close(&self) {
         self.closing.set(true);
         self.close_journal_when_free();
-        self.spread_wake.notify_all();
+        self.flush_wake.notify_all();
         self.checkpoint_wake.notify_all();
         self.room.notify_all();
     }

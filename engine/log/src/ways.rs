@@ -10,7 +10,7 @@ pub const ALL: &[&str] = &[
     GAP,
     NO_CHECKPOINT,
     VOID,
-    SPREAD_MEANWHILE,
+    FLUSHED_DURING_REPLAY,
     DURABLE_APPLIED,
     OWNERS_KNOWN,
     OWNERS_UNKNOWN,
@@ -36,7 +36,7 @@ pub(crate) const NO_CHECKPOINT: &str = "a frame of a group without a checkpoint 
 /// A frame from before its group began anew.
 pub(crate) const VOID: &str = "a frame from before its group began anew is passed over";
 /// What is replayed is more than memory holds.
-pub(crate) const SPREAD_MEANWHILE: &str = "what is replayed is spread meanwhile";
+pub(crate) const FLUSHED_DURING_REPLAY: &str = "what is replayed is spread meanwhile";
 /// Entries of a sole voter, durable and not known to be committed.
 pub(crate) const DURABLE_APPLIED: &str = "a sole voter's durable entry is applied without a commit";
 /// Damage whose owners its directory names.

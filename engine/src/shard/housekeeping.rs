@@ -30,7 +30,7 @@ impl<B: IoBackend> Shard<B> {
         });
         self.task(failed.clone(), |shard| {
             let events = events.clone();
-            async move { shard.log.run_spreader(events).await }
+            async move { shard.log.run_segment_flusher(events).await }
         });
         self.task(failed, |shard| async move { shard.log.clone().run_checkpointer(events).await });
         let shard = self.clone();

@@ -138,7 +138,7 @@ fn segments() -> Vec<Seed> {
         for number in 0..60 {
             segments.push(stored(number));
             if number % 20 == 7 {
-                segments.spread(&backend, true, roll).await.expect("the disk is well");
+                segments.flush(&backend, true, roll).await.expect("the disk is well");
                 states.push(segments.state().encode());
             }
         }

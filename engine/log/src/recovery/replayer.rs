@@ -27,7 +27,7 @@ pub(super) struct Replayer<'a, B: IoBackend, R: Replay> {
     pub(super) resets: BTreeMap<RaftGroupId, Reset>,
     pub(super) by_file: BTreeMap<u64, Vec<RaftGroupId>>,
     pub(super) traces: Traces,
-    unspread: Vec<Rc<RaftGroupLog<B>>>,
+    unflushed: Vec<Rc<RaftGroupLog<B>>>,
     /// The frames of a write with references, until they can be read back.
     waiting: Vec<ScannedFrame>,
     /// Why the reference that is being put back has no batch.
@@ -62,9 +62,9 @@ impl<B: IoBackend, R: Replay> ScanVisitor for Replayer<'_, B, R> {
         }
         for scanned in std::mem::take(&mut self.waiting) {
             self.read_back(scanned).await?;
-            self.spread_if_much().await?;
+            self.flush_if_over_budget().await?;
         }
-        self.spread_if_much().await
+        self.flush_if_over_budget().await
     }
 }
 
@@ -101,7 +101,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
             resets,
             by_file,
             traces,
-            unspread: Vec::new(),
+            unflushed: Vec::new(),
             waiting: Vec::new(),
             unread: None,
             cached_bytes: 0,
@@ -236,25 +236,25 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 raft_group.log.move_log_start(to);
             }
             self.cached_bytes += bytes;
-            if bytes > 0 && !raft_group.log.spread_queued.replace(true) {
-                self.unspread.push(raft_group.log.clone());
+            if bytes > 0 && !raft_group.log.flush_queued.replace(true) {
+                self.unflushed.push(raft_group.log.clone());
             }
         }
         Ok(())
     }
 
     /// Spreads what was replayed and drops it from memory, so that recovery needs no more of it than service.
-    async fn spread_if_much(&mut self) -> Result<()> {
+    async fn flush_if_over_budget(&mut self) -> Result<()> {
         if self.cached_bytes <= self.spec.limits.cache_bytes {
             return Ok(());
         }
-        ways::take(ways::SPREAD_MEANWHILE);
+        ways::take(ways::FLUSHED_DURING_REPLAY);
         let roll = RollLimits { segment_bytes: self.spec.limits.segment_bytes, segment_ms: u64::MAX };
         self.cached_bytes = 0;
-        for log in self.unspread.drain(..) {
-            log.spread_queued.set(false);
+        for log in self.unflushed.drain(..) {
+            log.flush_queued.set(false);
             let segments = log.segments().expect("only data groups are queued");
-            match segments.spread(&self.backend, true, roll).await {
+            match segments.flush(&self.backend, true, roll).await {
                 Ok(_) => {}
                 // A full disk is no reason not to come back: reads and deletes go on, and the journal still has it.
                 Err(error) if error.code == Code::DiskFull => {

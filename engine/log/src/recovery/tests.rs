@@ -376,7 +376,7 @@ fn what_is_replayed_does_not_count_on_a_segment_that_went_since_the_checkpoint()
         take(2, entries(SMALL..130));
         // By the topic's own limits the checkpoint's active segment takes nothing more.
         let roll = RollLimits { segment_bytes: 1, segment_ms: u64::MAX };
-        segments.spread(&backend, true, roll).await.expect("space");
+        segments.flush(&backend, true, roll).await.expect("space");
         let data = Bytes::copy_from_slice(&SMALL.to_le_bytes());
         take(3, vec![Entry { index: Index(132), term: Term(1), kind: EntryKind::Command, data }]);
         log.move_log_start(Offset(SMALL));

@@ -28,7 +28,7 @@ pub(crate) struct ActiveSegment {
     /// Bytes of all batches placed.
     pub(crate) bytes: u64,
     /// Bytes on disk, whole blocks.
-    pub(crate) spread: u64,
+    pub(crate) flushed_bytes: u64,
     /// The bytes behind `spread`, less than a block when nothing is being spread.
     pub(crate) tail: Bytes,
     /// The first batch's max timestamp: the segment's age counts from here.
@@ -75,7 +75,7 @@ impl ActiveSegment {
         ActiveSegment {
             base_offset: first.base_offset,
             bytes: 0,
-            spread: 0,
+            flushed_bytes: 0,
             tail: Bytes::new(),
             first_timestamp: first.max_timestamp,
             max_timestamp: i64::MIN,
@@ -123,7 +123,7 @@ impl ActiveSegment {
             index: batch.index,
             term: batch.term,
         };
-        let ahead = (self.bytes / CHUNK - self.spread / CHUNK) as usize;
+        let ahead = (self.bytes / CHUNK - self.flushed_bytes / CHUNK) as usize;
         while self.metas.len() <= ahead {
             self.metas.push(ChunkMeta::covered_by(self.last));
         }
@@ -136,7 +136,7 @@ impl ActiveSegment {
 
     /// Bytes placed and not on disk, in whole blocks.
     pub(crate) fn whole_blocks(&self) -> usize {
-        let pending = self.bytes - self.spread;
+        let pending = self.bytes - self.flushed_bytes;
         (pending - pending % BLOCK) as usize
     }
 
@@ -147,20 +147,27 @@ impl ActiveSegment {
 
     /// Takes what is behind all whole blocks.
     pub(crate) fn take_tail(&mut self, tail: Bytes) {
-        assert!(self.spread.is_multiple_of(BLOCK) && tail.len() < BLOCK_BYTES, "all whole blocks were taken");
-        assert_eq!(self.spread + tail.len() as u64, self.bytes, "the tail is what the blocks leave over");
+        assert!(
+            self.flushed_bytes.is_multiple_of(BLOCK) && tail.len() < BLOCK_BYTES,
+            "all whole blocks were taken"
+        );
+        assert_eq!(
+            self.flushed_bytes + tail.len() as u64,
+            self.bytes,
+            "the tail is what the blocks leave over"
+        );
         assert_eq!(self.metas.len(), 1, "a tail reaches into no further chunk");
         self.tail = tail;
     }
 
     fn advance(&mut self, seed: SegmentSeed, mut blocks: &[u8]) {
         while !blocks.is_empty() {
-            let room = (CHUNK - self.spread % CHUNK) as usize;
+            let room = (CHUNK - self.flushed_bytes % CHUNK) as usize;
             let (now, later) = blocks.split_at(room.min(blocks.len()));
             self.chunk_crc = crc32c_append(self.chunk_crc, now);
-            self.spread += now.len() as u64;
-            if self.spread.is_multiple_of(CHUNK) {
-                self.close_chunk(seed, self.spread - CHUNK);
+            self.flushed_bytes += now.len() as u64;
+            if self.flushed_bytes.is_multiple_of(CHUNK) {
+                self.close_chunk(seed, self.flushed_bytes - CHUNK);
             }
             blocks = later;
         }
@@ -183,21 +190,21 @@ impl ActiveSegment {
     /// The entry of the chunk that `spread` is in: the checksum of what of it is on disk, and the batches that
     /// start in it, on disk or in the tail.
     pub(crate) fn open_entry(&self, partition_seed: u32) -> IndexEntry {
-        let start = self.spread - self.spread % CHUNK;
+        let start = self.flushed_bytes - self.flushed_bytes % CHUNK;
         let seed = SegmentSeed::new(partition_seed, self.base_offset);
         IndexEntry::new(
             seed,
             (start / CHUNK) as u32,
             &self.metas[0],
-            (self.spread - start) as u32,
+            (self.flushed_bytes - start) as u32,
             self.chunk_crc,
         )
     }
 
     /// Entries so far, the open one included when a batch starts in it or a part of it is on disk.
     pub(crate) fn entry_count(&self) -> u32 {
-        let is_open = !self.spread.is_multiple_of(CHUNK) || self.metas[0].batches > 0;
-        (self.spread / CHUNK) as u32 + u32::from(is_open)
+        let is_open = !self.flushed_bytes.is_multiple_of(CHUNK) || self.metas[0].batches > 0;
+        (self.flushed_bytes / CHUNK) as u32 + u32::from(is_open)
     }
 
     /// Takes the entries that fill whole blocks of the index file, with the header in front of the first.
@@ -229,13 +236,13 @@ impl ActiveSegment {
     /// Ends the segment: its last block is padded with zeros, its index gets what is missing and the footer.
     pub(crate) fn seal(mut self, partition_seed: u32) -> Seal {
         let seed = SegmentSeed::new(partition_seed, self.base_offset);
-        let position = self.spread;
+        let position = self.flushed_bytes;
         let block = (!self.tail.is_empty()).then(|| padded(&self.tail));
         if let Some(block) = &block {
             self.advance(seed, block);
         }
-        if !self.spread.is_multiple_of(CHUNK) {
-            self.close_chunk(seed, self.spread - self.spread % CHUNK);
+        if !self.flushed_bytes.is_multiple_of(CHUNK) {
+            self.close_chunk(seed, self.flushed_bytes - self.flushed_bytes % CHUNK);
         }
         let chunks = self.index_blocks * INDEX_BLOCK_ENTRIES as u32 + self.entries.len() as u32;
         let mut index = self.index_write(partition_seed);
@@ -252,9 +259,9 @@ impl ActiveSegment {
     pub(crate) fn is_sound(&self) -> bool {
         let indexed = u64::from(self.index_blocks) * INDEX_BLOCK_ENTRIES as u64;
         self.batches > 0
-            && self.spread.is_multiple_of(BLOCK)
+            && self.flushed_bytes.is_multiple_of(BLOCK)
             && self.tail.len() < BLOCK_BYTES
-            && self.spread.checked_add(self.tail.len() as u64) == Some(self.bytes)
+            && self.flushed_bytes.checked_add(self.tail.len() as u64) == Some(self.bytes)
             && self.bytes <= u64::from(u32::MAX)
             && self.base_offset <= i64::MAX as u64
             && self.last.first_offset <= self.last.last_offset
@@ -262,7 +269,7 @@ impl ActiveSegment {
             && self.metas.len() == 1
             && u64::from(self.metas[0].first.position) < self.bytes
             && self.entries.len() < INDEX_BLOCK_ENTRIES
-            && indexed + self.entries.len() as u64 == self.spread / CHUNK
+            && indexed + self.entries.len() as u64 == self.flushed_bytes / CHUNK
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::index_file::IndexBlock;
 use super::lru::Lru;
-use super::names::Flushes;
+use super::names::DirSyncs;
 use super::room::Shortage;
 use super::spares::Spares;
 use crate::shortage::{Lack, Refusal};
@@ -63,9 +63,9 @@ pub struct OpenFiles<B: IoBackend> {
     open_max: usize,
     pub(super) shortage: Shortage,
     pub(super) spares: Spares,
-    pub(super) flushes: Flushes,
+    pub(super) dir_syncs: DirSyncs,
     /// Nobody knows which names are on disk.
-    pub(super) flush_failed: Cell<bool>,
+    pub(super) dir_sync_failed: Cell<bool>,
 }
 
 impl<B: IoBackend> OpenFiles<B> {
@@ -78,8 +78,8 @@ impl<B: IoBackend> OpenFiles<B> {
             open_max,
             shortage: Shortage::default(),
             spares: Spares::default(),
-            flushes: Flushes::default(),
-            flush_failed: Cell::new(false),
+            dir_syncs: DirSyncs::default(),
+            dir_sync_failed: Cell::new(false),
         }
     }
 

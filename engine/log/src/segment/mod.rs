@@ -56,6 +56,6 @@ pub use repair::Repaired;
 pub use retained::DeletedPrefix;
 pub(crate) use run::Run;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
-pub use spread::SpreadDone;
+pub use spread::FlushStats;
 pub use state::{SegmentsState, fuzz_state};
 pub use verify::{CorruptSegment, SegmentCorruption, Visitor};

@@ -10,29 +10,29 @@ const KEPT_MAX: usize = 64;
 
 /// How many flushes had begun.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Moment(u64);
+pub(super) struct SyncEpoch(u64);
 
 /// See the head of this file.
 #[derive(Default)]
-pub(super) struct Flushes {
-    now: Cell<Moment>,
+pub(super) struct DirSyncs {
+    now: Cell<SyncEpoch>,
     /// Those that succeeded, each with the moment from which it was under way; the newest last.
-    done: RefCell<VecDeque<(PathBuf, Moment)>>,
+    done: RefCell<VecDeque<(PathBuf, SyncEpoch)>>,
 }
 
-impl Flushes {
+impl DirSyncs {
     /// To be kept with a name that was just made.
-    pub(super) fn now(&self) -> Moment {
+    pub(super) fn now(&self) -> SyncEpoch {
         self.now.get()
     }
 
     /// A flush is about to begin.
-    pub(super) fn begin(&self) -> Moment {
-        self.now.set(Moment(self.now.get().0 + 1));
+    pub(super) fn begin(&self) -> SyncEpoch {
+        self.now.set(SyncEpoch(self.now.get().0 + 1));
         self.now.get()
     }
 
-    pub(super) fn succeeded(&self, dir: &Path, began: Moment) {
+    pub(super) fn succeeded(&self, dir: &Path, began: SyncEpoch) {
         let mut done = self.done.borrow_mut();
         if done.len() == KEPT_MAX {
             done.pop_front();
@@ -41,8 +41,8 @@ impl Flushes {
     }
 
     /// Whether the names that a directory had at a moment are durable.
-    pub(super) fn cover(&self, dir: &Path, named: Moment) -> bool {
-        self.done.borrow().iter().any(|(flushed, began)| *began > named && flushed == dir)
+    pub(super) fn covers(&self, dir: &Path, created: SyncEpoch) -> bool {
+        self.done.borrow().iter().any(|(flushed, began)| *began > created && flushed == dir)
     }
 }
 
@@ -52,14 +52,14 @@ mod tests {
 
     #[test]
     fn a_flush_covers_the_names_of_its_directory_from_before_it_began_once_it_has_succeeded() {
-        let (flushes, dir) = (Flushes::default(), Path::new("/t"));
-        let before = flushes.now();
-        let began = flushes.begin();
-        let meanwhile = flushes.now();
-        assert!(!flushes.cover(dir, before), "it may yet fail");
-        flushes.succeeded(dir, began);
-        assert!(flushes.cover(dir, before));
-        assert!(!flushes.cover(dir, meanwhile));
-        assert!(!flushes.cover(Path::new("/t/topic"), before));
+        let (dir_syncs, dir) = (DirSyncs::default(), Path::new("/t"));
+        let before = dir_syncs.now();
+        let began = dir_syncs.begin();
+        let meanwhile = dir_syncs.now();
+        assert!(!dir_syncs.covers(dir, before), "it may yet fail");
+        dir_syncs.succeeded(dir, began);
+        assert!(dir_syncs.covers(dir, before));
+        assert!(!dir_syncs.covers(dir, meanwhile));
+        assert!(!dir_syncs.covers(Path::new("/t/topic"), before));
     }
 }

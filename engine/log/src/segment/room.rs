@@ -74,12 +74,12 @@ impl<B: IoBackend> OpenFiles<B> {
     /// Makes a directory's names durable. A flush that failed may have lost names of any partition, and a later one might
     /// not tell: it fails the whole shard's.
     pub(crate) async fn sync_dir(&self, backend: &B, dir: &Path) -> io::Result<()> {
-        let began = self.flushes.begin();
+        let began = self.dir_syncs.begin();
         let flushed = self.insist(backend, || shortage::sync_dir(backend, dir)).await;
         match &flushed {
-            Ok(()) => self.flushes.succeeded(dir, began),
+            Ok(()) => self.dir_syncs.succeeded(dir, began),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(_) => self.flush_failed.set(true),
+            Err(_) => self.dir_sync_failed.set(true),
         }
         flushed
     }

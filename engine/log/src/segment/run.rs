@@ -73,7 +73,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let batches = inner.cache.pending().chain(&inner.ahead.open).map(|batch| batch.bytes.clone());
         let mut stream: Stream = std::iter::once(active.tail.clone()).chain(batches).collect();
-        stream.pour(blocks.start - active.spread, |_| {});
+        stream.pour(blocks.start - active.flushed_bytes, |_| {});
         let spots = referred.iter().map(|one| (one.index, one.spot)).collect();
         referred.into_iter().for_each(|one| inner.ahead.refer(one));
         inner.ahead.writing += 1;

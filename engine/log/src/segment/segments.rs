@@ -8,7 +8,7 @@ use super::cache::Cache;
 use super::files::{FileKind, OpenFiles, path};
 use super::gate::Gate;
 use super::lost::LostRanges;
-use super::names::Moment;
+use super::names::SyncEpoch;
 use super::rewrite::RewriteRange;
 use super::sealed::SealedSegment;
 use super::state::SegmentsState;
@@ -105,7 +105,7 @@ pub(super) struct Inner {
     /// Files written since the last sync.
     pub(super) dirty: Vec<(u64, FileKind)>,
     /// Directories with new names since the last sync.
-    pub(super) dirty_dirs: Vec<(PathBuf, Moment)>,
+    pub(super) dirty_dirs: Vec<(PathBuf, SyncEpoch)>,
     /// The partition's directory is there and will be there after a crash, or is in `dirty_dirs`.
     pub(super) dir_made: bool,
     /// A flush failed: nobody knows what is on disk.
@@ -148,7 +148,7 @@ impl<B: IoBackend> Segments<B> {
         let mut cache = Cache::new(placed_end, gone);
         state.pending.iter().for_each(|batch| cache.push(batch.clone()));
         let on_disk =
-            !state.sealed.is_empty() || state.active.as_ref().is_some_and(|active| active.spread > 0);
+            !state.sealed.is_empty() || state.active.as_ref().is_some_and(|active| active.flushed_bytes > 0);
         let inner = Inner {
             floor: state.floor,
             end_offset: state.end_offset,
@@ -214,7 +214,8 @@ impl<B: IoBackend> Segments<B> {
     /// now, by other limits. Batches that come again must not count on it. Writes and deletes nothing.
     pub fn log_start_moved(&self, to: Offset) {
         let inner = &mut *self.inner_mut();
-        let closed = inner.active.as_ref().filter(|active| active.spread > 0 && active.end_offset() <= to.0);
+        let closed =
+            inner.active.as_ref().filter(|active| active.flushed_bytes > 0 && active.end_offset() <= to.0);
         inner.closed = closed.map(|active| active.base_offset);
     }
 
@@ -236,7 +237,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Bytes pushed that are not on disk.
-    pub fn unspread_bytes(&self) -> u64 {
+    pub fn unflushed_bytes(&self) -> u64 {
         let inner = self.inner();
         let tail = inner.active.as_ref().map_or(0, |active| active.tail.len() as u64);
         tail + inner.cache.pending_bytes()
@@ -343,7 +344,7 @@ impl<B: IoBackend> Segments<B> {
     }
 
     pub(super) fn check_failed(&self) -> Result<()> {
-        match self.inner().failed || self.spec.open_files.flush_failed.get() {
+        match self.inner().failed || self.spec.open_files.dir_sync_failed.get() {
             false => Ok(()),
             true => Err(Error::new(
                 Code::LogFailed,

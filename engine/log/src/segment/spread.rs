@@ -25,7 +25,7 @@ const ALLOCATE_BYTES_MAX: u64 = 32 << 20;
 
 /// What a spread did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SpreadDone {
+pub struct FlushStats {
     /// Bytes written, of batches and index.
     pub bytes: u64,
     /// Segments sealed.
@@ -59,13 +59,13 @@ impl<H: IoBackend> Segments<H> {
     /// Writes what is pending, in whole blocks: all of it with `force`, else only from a chunk on. Waits for its
     /// turn, and until the machine has files for it. What was pushed meanwhile is spread too, unless it never ends. After
     /// an error nothing is lost; a full disk (`DiskFull`) may be tried again, anything else is a failed device.
-    pub async fn spread(&self, backend: &H, force: bool, roll: RollLimits) -> Result<SpreadDone> {
-        if !force && self.unspread_bytes() < CHUNK_BYTES as u64 {
-            return Ok(SpreadDone::default());
+    pub async fn flush(&self, backend: &H, force: bool, roll: RollLimits) -> Result<FlushStats> {
+        if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
+            return Ok(FlushStats::default());
         }
         let _turn = self.turn.enter(1).await;
         self.check_failed()?;
-        let mut done = SpreadDone::default();
+        let mut done = FlushStats::default();
         if self.inner().retired {
             return Ok(done);
         }
@@ -125,11 +125,11 @@ impl<H: IoBackend> Segments<H> {
         if bytes == 0 {
             return None;
         }
-        let (position, end) = (next.spread, next.spread + next.whole_blocks() as u64);
+        let (position, end) = (next.flushed_bytes, next.flushed_bytes + next.whole_blocks() as u64);
         let mut blocks = Vec::new();
         for there in written.into_iter().chain(std::iter::once(end..end)) {
-            if next.spread < there.start {
-                let (at, buf) = (next.spread, stream.fill(backend, there.start - next.spread));
+            if next.flushed_bytes < there.start {
+                let (at, buf) = (next.flushed_bytes, stream.fill(backend, there.start - next.flushed_bytes));
                 next.take(self.spec.seed, buf.bytes());
                 blocks.push((at, buf));
             }
@@ -145,10 +145,10 @@ impl<H: IoBackend> Segments<H> {
         backend: &H,
         step: Step<H::Buf>,
         roll: RollLimits,
-        done: &mut SpreadDone,
+        done: &mut FlushStats,
     ) -> Result<Option<Plan<H::Buf>>> {
         let Step { mut next, batches, bytes, position, blocks } = step;
-        if next.spread == position {
+        if next.flushed_bytes == position {
             self.publish(next, batches);
             return Ok(None);
         }
@@ -159,7 +159,7 @@ impl<H: IoBackend> Segments<H> {
                 return self.seal_corrupt_active(backend, &what, done).await.map(|()| None);
             }
         };
-        self.allocate(backend, &file, base_offset, next.spread, roll.segment_bytes).await?;
+        self.allocate(backend, &file, base_offset, next.flushed_bytes, roll.segment_bytes).await?;
         if std::mem::take(&mut self.inner_mut().ahead.is_wanted) {
             self.prepare_for_runs(backend, &file, &next, roll).await?;
         }
@@ -199,7 +199,7 @@ impl<H: IoBackend> Segments<H> {
     ) -> Result<()> {
         let open: u64 = self.inner().ahead.open.iter().map(|batch| batch.bytes.len() as u64).sum();
         let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
-        let end = (active.spread + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
+        let end = (active.flushed_bytes + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
         match self.allocate(backend, file, active.base_offset, end, roll.segment_bytes).await {
             Err(error) if error.code != Code::DiskFull => Err(error),
             _ => self.open_for_runs(backend, active.base_offset).await,
@@ -214,7 +214,7 @@ impl<H: IoBackend> Segments<H> {
 
     /// The active segment's file is not what the checkpoint says: it is sealed as it is, so that what comes next
     /// is not harmed. Reading its damaged part fails, and `check` reports it.
-    async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut SpreadDone) -> Result<()> {
+    async fn seal_corrupt_active(&self, backend: &H, what: &str, done: &mut FlushStats) -> Result<()> {
         let active = self.inner().active.clone().expect("a segment without blocks on disk is never broken");
         tracing::error!(what, "stored records are damaged; new ones go to a new segment");
         self.seal(backend, active, done).await
@@ -224,23 +224,23 @@ impl<H: IoBackend> Segments<H> {
     pub(super) async fn seal_active(&self, backend: &H) -> Result<()> {
         let active = self.inner().active.clone();
         match active {
-            Some(active) => self.seal(backend, active, &mut SpreadDone::default()).await,
+            Some(active) => self.seal(backend, active, &mut FlushStats::default()).await,
             None => Ok(()),
         }
     }
 
     /// Ends the active segment.
-    async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut SpreadDone) -> Result<()> {
+    async fn seal(&self, backend: &H, active: Rc<ActiveSegment>, done: &mut FlushStats) -> Result<()> {
         let base_offset = active.base_offset;
         // A run may share its first block with the segment's end.
         self.inner_mut().closed = Some(base_offset);
         self.runs_landed().await;
         self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
-        let file = match self.writer(backend, base_offset, active.spread).await? {
+        let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
             Writer::Open(file) => file,
             Writer::Broken(_) => {
-                self.inner_mut().allocated = Some(active.spread);
+                self.inner_mut().allocated = Some(active.flushed_bytes);
                 self.create(backend, base_offset, FileKind::Log).await?
             }
         };
@@ -271,10 +271,10 @@ impl<H: IoBackend> Segments<H> {
     }
 
     /// The active segment's file, of which `spread` bytes are written.
-    async fn writer(&self, backend: &H, base_offset: u64, spread: u64) -> Result<Writer<H::File>> {
+    async fn writer(&self, backend: &H, base_offset: u64, flushed_bytes: u64) -> Result<Writer<H::File>> {
         let file = match self.spec.open_files.get(self.owner, base_offset, FileKind::Log) {
             Some(file) => file,
-            None if spread == 0 => self.create(backend, base_offset, FileKind::Log).await?,
+            None if flushed_bytes == 0 => self.create(backend, base_offset, FileKind::Log).await?,
             None => match self.open_existing(backend, base_offset, FileKind::Log).await? {
                 Writer::Open(file) => file,
                 broken => return Ok(broken),
@@ -283,8 +283,11 @@ impl<H: IoBackend> Segments<H> {
         if self.inner().allocated.is_none() {
             let path = self.path(base_offset, FileKind::Log);
             let size = file.size().map_err(|error| write_failed(&path, "read the size of", &error))?;
-            if size < spread {
-                return Ok(Writer::Broken(format!("{} ends at byte {size}, not {spread}", path.display())));
+            if size < flushed_bytes {
+                return Ok(Writer::Broken(format!(
+                    "{} ends at byte {size}, not {flushed_bytes}",
+                    path.display()
+                )));
             }
             self.inner_mut().allocated = Some(size);
         }

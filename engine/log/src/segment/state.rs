@@ -171,7 +171,7 @@ fn put_place(out: &mut BytesMut, place: &Place) {
 
 fn put_active(out: &mut BytesMut, active: &ActiveSegment) {
     out.put_u64_le(active.base_offset);
-    out.put_u64_le(active.spread);
+    out.put_u64_le(active.flushed_bytes);
     out.put_i64_le(active.first_timestamp);
     out.put_i64_le(active.max_timestamp);
     out.put_u64_le(active.first_index);
@@ -219,7 +219,7 @@ fn place(reader: &mut Reader) -> Result<Place> {
 
 fn active(reader: &mut Reader) -> Result<ActiveSegment> {
     let base_offset = reader.u64()?;
-    let spread = reader.u64()?;
+    let flushed_bytes = reader.u64()?;
     let first_timestamp = reader.u64()? as i64;
     let max_timestamp = reader.u64()? as i64;
     let first_index = reader.u64()?;
@@ -240,8 +240,8 @@ fn active(reader: &mut Reader) -> Result<ActiveSegment> {
     let tail = Bytes::copy_from_slice(&reader.bytes()?);
     Ok(ActiveSegment {
         base_offset,
-        bytes: spread.saturating_add(tail.len() as u64),
-        spread,
+        bytes: flushed_bytes.saturating_add(tail.len() as u64),
+        flushed_bytes,
         tail,
         first_timestamp,
         max_timestamp,

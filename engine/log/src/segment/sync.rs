@@ -3,7 +3,7 @@
 //! has no descriptor for is no flush, and is waited for.
 
 use super::files::FileKind;
-use super::names::Moment;
+use super::names::SyncEpoch;
 use super::segments::Segments;
 use flumen_io::{File, IoBackend};
 use flumen_model::{Code, Error, Result};
@@ -14,7 +14,7 @@ impl<B: IoBackend> Segments<B> {
     /// A directory has just got a name that must last.
     pub(super) fn note_dirty_dir(&self, dir: &Path) {
         let dirs = &mut self.inner_mut().dirty_dirs;
-        let now = self.spec.open_files.flushes.now();
+        let now = self.spec.open_files.dir_syncs.now();
         match dirs.iter_mut().find(|(known, _)| known == dir) {
             Some((_, named)) => *named = now,
             None if dir.as_os_str().is_empty() => {}
@@ -56,7 +56,7 @@ impl<B: IoBackend> Segments<B> {
         &self,
         backend: &B,
         dirty: &[(u64, FileKind)],
-        dirs: &[(PathBuf, Moment)],
+        dirs: &[(PathBuf, SyncEpoch)],
     ) -> Result<()> {
         let failed = |path: &Path, error: &io::Error| {
             Error::new(
@@ -77,7 +77,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let files = &self.spec.open_files;
         for (dir, named) in dirs {
-            if !files.flushes.cover(dir, *named) {
+            if !files.dir_syncs.covers(dir, *named) {
                 files.sync_dir(backend, dir).await.map_err(|error| failed(dir, &error))?;
             }
         }

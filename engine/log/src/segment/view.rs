@@ -50,7 +50,7 @@ impl View {
     pub(crate) fn disk_bytes(&self) -> u64 {
         match self {
             View::Sealed(sealed) => sealed.bytes,
-            View::Active(active) => active.spread,
+            View::Active(active) => active.flushed_bytes,
         }
     }
 
@@ -58,7 +58,7 @@ impl View {
     pub(crate) fn disk_blocks(&self) -> u64 {
         match self {
             View::Sealed(sealed) => sealed.file_bytes(),
-            View::Active(active) => active.spread,
+            View::Active(active) => active.flushed_bytes,
         }
     }
 

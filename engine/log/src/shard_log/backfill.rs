@@ -61,7 +61,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         let (log, staged) = (&backfill.log, &backfill.staged);
         let roll = RollLimits { segment_bytes: u64::MAX, ..events.roll_limits(log.raft_group()) };
-        staged.spread(&self.backend, true, roll).await?;
+        staged.flush(&self.backend, true, roll).await?;
         staged.evict(usize::MAX);
         let segment_bytes = events.roll_limits(log.raft_group()).segment_bytes.min(BACKFILL_SEGMENT_BYTES);
         match backfill.next_range().is_none() || staged.stored_bytes() >= segment_bytes {
@@ -81,7 +81,7 @@ impl<B: IoBackend> ShardLog<B> {
             return Ok(());
         }
         staged.finish(&self.backend).await?;
-        self.spread(log, events, true).await?;
+        self.flush_to_segments(log, events, true).await?;
         let segments = log.segments().expect("only records are ever missing");
         if !segments.merge_staged(&self.backend, staged).await? {
             return Err(Error::new(Code::DiskFull, "older records are in no segment yet, for lack of space"));

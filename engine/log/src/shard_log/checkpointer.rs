@@ -39,10 +39,10 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Whether a group has more in no segment than its checkpoint may carry. All together carry one journal file at most.
-    pub(super) fn has_much_unspread(&self, log: &RaftGroupLog<B>) -> bool {
+    pub(super) fn exceeds_inline_limit(&self, log: &RaftGroupLog<B>) -> bool {
         let share = self.spec.journal_file_bytes / self.raft_groups.borrow().len().max(1) as u64;
         log.segments()
-            .is_some_and(|segments| segments.unspread_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
+            .is_some_and(|segments| segments.unflushed_bytes() > share.min(CHECKPOINT_INLINE_BYTES_MAX))
     }
 
     /// Frees the oldest journal files whenever few are free, until [`ShardLog::close`]. Groups that are due get a checkpoint at once.
@@ -159,8 +159,8 @@ impl<B: IoBackend> ShardLog<B> {
             self.checkpoint_in_parts(log, machine).await;
             return Ok(());
         }
-        if self.has_much_unspread(log) {
-            self.spread(log, events, true).await?;
+        if self.exceeds_inline_limit(log) {
+            self.flush_to_segments(log, events, true).await?;
         }
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());

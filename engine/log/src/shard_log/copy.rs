@@ -43,7 +43,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         batches.into_iter().for_each(|batch| segments.push(batch));
         self.follow_image(log, image, end);
-        segments.spread(&self.backend, true, events.roll_limits(log.raft_group())).await?;
+        segments.flush(&self.backend, true, events.roll_limits(log.raft_group())).await?;
         segments.evict(usize::MAX);
         Ok(())
     }

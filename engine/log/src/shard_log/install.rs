@@ -49,8 +49,8 @@ impl<B: IoBackend> ShardLog<B> {
         let point = write.point.clone().expect("a point is installed");
         assert!(point.index >= log.state().start.index, "what is applied is never taken back");
         self.take_on(Feature::Cluster).await?;
-        if self.has_much_unspread(log) {
-            self.spread(log, events, true).await?;
+        if self.exceeds_inline_limit(log) {
+            self.flush_to_segments(log, events, true).await?;
         }
         let state = loop {
             let mut state = log.state().clone();

@@ -192,7 +192,7 @@ impl<B: IoBackend> ShardLog<B> {
             Ok(()) => {
                 once.landed(log.raft_group(), number, &spots);
                 self.bump(|stats| {
-                    stats.spread_bytes += bytes;
+                    stats.segment_flush_bytes += bytes;
                     stats.written_once_bytes +=
                         spots.iter().map(|(_, spot)| spot.referred_bytes()).sum::<u64>();
                 });

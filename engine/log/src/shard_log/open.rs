@@ -29,7 +29,7 @@ impl<B: IoBackend> ShardLog<B> {
         events: &dyn LogEvents,
     ) -> Result<()> {
         self.take_on(Feature::Cluster).await?;
-        self.spread(log, events, true).await?;
+        self.flush_to_segments(log, events, true).await?;
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
         };

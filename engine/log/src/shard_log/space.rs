@@ -112,7 +112,7 @@ impl<B: IoBackend> ShardLog<B> {
         if was_starved {
             self.release_reserve().await?;
             self.space.wanted.set(false);
-            self.space.starved.take().values().for_each(|log| self.queue_spread(log));
+            self.space.starved.take().values().for_each(|log| self.queue_flush(log));
         } else if !self.space.reserve.get() {
             self.keep_reserve(free).await?;
         }

@@ -284,7 +284,9 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
             Value::Counter(shard.log.files_freed)
         }),
         each("checkpoints", None, "Checkpoints written", |shard| Value::Counter(shard.log.checkpoints)),
-        each("spread", bytes(), "Bytes written to segments", |shard| Value::Counter(shard.log.spread_bytes)),
+        each("spread", bytes(), "Bytes written to segments", |shard| {
+            Value::Counter(shard.log.segment_flush_bytes)
+        }),
         each("written_once", bytes(), "Bytes written to segments and not to the journal", |shard| {
             Value::Counter(shard.log.written_once_bytes)
         }),

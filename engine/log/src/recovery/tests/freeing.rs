@@ -177,9 +177,9 @@ fn what_a_group_without_a_quorum_has_open_holds_no_file_and_outlives_all_that_ha
 }
 
 /// Counts the groups whose batches were sent to their segments.
-struct Spreading(Cell<usize>);
+struct Flushing(Cell<usize>);
 
-impl LogEvents for Spreading {
+impl LogEvents for Flushing {
     fn durable(&self, _: &[(RaftGroupId, u64)]) {}
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
@@ -218,7 +218,7 @@ fn few_groups_are_flushed_at_once_beside_acks_and_many_when_the_journal_fills_an
                 next_file(&backend, &shard, &filler).await;
             }
             backend.world().hang_disk(Duration::from_secs(1));
-            let (freeing, spreading) = (shard.clone(), Rc::new(Spreading(Cell::new(0))));
+            let (freeing, spreading) = (shard.clone(), Rc::new(Flushing(Cell::new(0))));
             let events: Rc<dyn LogEvents> = spreading.clone();
             let freed = backend.spawn(async move { freeing.free_oldest(&events).await });
             backend.sleep(Duration::from_millis(500)).await;

@@ -136,7 +136,7 @@ impl Rig {
 
     async fn commit(&self, entries: impl IntoIterator<Item = Entry>) {
         entries.into_iter().for_each(|entry| self.shard.apply(&self.log, &entry));
-        self.segments().spread(&self.backend, true, Quiet.roll_limits(RAFT_GROUP)).await.expect("space");
+        self.segments().flush(&self.backend, true, Quiet.roll_limits(RAFT_GROUP)).await.expect("space");
     }
 
     /// Batches are durable, committed and spread, one after the other.
@@ -207,7 +207,7 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
                 rig.shard.take_on(Feature::WriteOnce).await.expect("space");
             }
             rig.produce(1, 0..2 * PER_SEGMENT + 1).await;
-            let written = rig.shard.journal().stats().bytes + rig.shard.stats().spread_bytes;
+            let written = rig.shard.journal().stats().bytes + rig.shard.stats().segment_flush_bytes;
             let bytes = (2 * PER_SEGMENT + 1) * VALUE_BYTES as u64;
             match is_on {
                 true => assert!(written < bytes * 3 / 2 && rig.written_once() > bytes * 3 / 4, "{written}"),
@@ -287,9 +287,9 @@ fn the_cache_keeps_its_budget_while_the_spreader_never_rests() {
     run(&MemWorld::new(), 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let shard = rig.shard.clone();
-        drop(backend.spawn(async move { shard.run_spreader(Rc::new(Quiet)).await }));
+        drop(backend.spawn(async move { shard.run_segment_flusher(Rc::new(Quiet)).await }));
         for offset in 2..400 {
-            while rig.segments().unspread_bytes() > 700_000 {
+            while rig.segments().unflushed_bytes() > 700_000 {
                 backend.sleep(Duration::from_micros(1)).await;
             }
             rig.shard.apply(&rig.log, &large(1, offset));

@@ -121,11 +121,11 @@ fn a_file_holds_the_batches_verbatim_and_nothing_between() {
         let segments = empty();
         for batch in pushed {
             segments.push(batch);
-            segments.spread(&backend, true, roll(250_000)).await.expect("space");
+            segments.flush(&backend, true, roll(250_000)).await.expect("space");
         }
         // Rolls once more, so that all but this one are sealed.
         segments.push(batch(9_999, 1 << 40, 1, 0, 0));
-        segments.spread(&backend, true, roll(1)).await.expect("space");
+        segments.flush(&backend, true, roll(1)).await.expect("space");
     });
     let mut stored = Vec::new();
     let mut base_offsets = Vec::new();
@@ -158,7 +158,7 @@ fn whole_index_blocks_are_written_as_they_fill_and_left_alone() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         old.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&backend, true, roll(1 << 30)).await.expect("space");
+        segments.flush(&backend, true, roll(1 << 30)).await.expect("space");
         let state = segments.state();
         segments.sync(&backend).await.expect("sound");
         let active = state.active.as_ref().expect("spread");
@@ -173,9 +173,9 @@ fn whole_index_blocks_are_written_as_they_fill_and_left_alone() {
     run(&world, 2, move |backend| async move {
         let segments = Segments::restore(spec(), &SegmentsState::decode(restored).expect("intact"));
         new.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&backend, true, roll(1 << 30)).await.expect("space");
+        segments.flush(&backend, true, roll(1 << 30)).await.expect("space");
         segments.push(batch(9_999, 150, 1, 0, 0));
-        segments.spread(&backend, true, roll(1)).await.expect("space");
+        segments.flush(&backend, true, roll(1)).await.expect("space");
     });
     let after = world.read_file(&path).expect("there");
     let chunks = (150 * all[0].bytes.len()).div_ceil(CHUNK_BYTES);

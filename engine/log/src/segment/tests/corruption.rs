@@ -15,7 +15,7 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     run(world, 1, move |backend| async move {
         let segments = empty();
         all.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&backend, true, roll(segment_bytes)).await.expect("space");
+        segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
         segments.sync(&backend).await.expect("a sound disk");
         state
@@ -232,7 +232,7 @@ fn a_missing_active_file_harms_no_later_batch() {
             let segments = restore(&state);
             let new: Vec<BatchRef> = (30..90).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.spread(&backend, true, roll(1 << 20)).await.expect("new ones go to a new segment");
+            segments.flush(&backend, true, roll(1 << 20)).await.expect("new ones go to a new segment");
             segments.sync(&backend).await.expect("a sound disk");
             segments.evict(usize::MAX);
             read_all(&backend, &segments, &new, 30, 100_000).await;
@@ -273,7 +273,7 @@ fn a_missing_or_damaged_index_of_the_active_segment_costs_nothing_but_its_end() 
             assert!(segments.state().active.is_none(), "it was sealed for the index");
             let next = batch(101, 100, 1, 9_000, 0);
             segments.push(next.clone());
-            segments.spread(&backend, true, roll(1 << 30)).await.expect("a new segment");
+            segments.flush(&backend, true, roll(1 << 30)).await.expect("a new segment");
             segments.evict(usize::MAX);
             let all = [all, vec![next]].concat();
             read_all(&backend, &segments, &all, 0, 300_000).await;
@@ -305,13 +305,13 @@ fn a_failed_flush_is_never_retried() {
     run(&world, 1, |backend| async move {
         let segments = empty();
         (0..10).for_each(|i| segments.push(batch(i + 1, i, 1, 7_000, 0)));
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
         for _ in 0..2 {
             assert_eq!(segments.sync(&backend).await.expect_err("failed").code, Code::LogFailed);
         }
         segments.push(batch(11, 10, 1, 7_000, 0));
         assert_eq!(
-            segments.spread(&backend, true, roll(1 << 20)).await.expect_err("failed").code,
+            segments.flush(&backend, true, roll(1 << 20)).await.expect_err("failed").code,
             Code::LogFailed
         );
         assert!(segments.state().covered_index() == 11, "the journal still has everything");
@@ -328,7 +328,7 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
         let segments = empty();
         pushed.iter().for_each(|batch| segments.push(batch.clone()));
         for _ in 0..3 {
-            let error = segments.spread(&backend, true, roll(256 * 1024)).await.expect_err("no room");
+            let error = segments.flush(&backend, true, roll(256 * 1024)).await.expect_err("no room");
             assert_eq!(error.code, Code::DiskFull);
         }
         let half: u64 = segments.end_offset().0 / 2;
@@ -342,7 +342,7 @@ fn a_full_disk_loses_nothing_and_spreading_goes_on_when_there_is_room() {
     world.set_space_limit(None);
     run(&world, 2, move |backend| async move {
         let segments = restore(&state);
-        segments.spread(&backend, true, roll(256 * 1024)).await.expect("room");
+        segments.flush(&backend, true, roll(256 * 1024)).await.expect("room");
         segments.evict(usize::MAX);
         read_all(&backend, &segments, &all, 0, 100_000).await;
     });
@@ -356,11 +356,11 @@ fn a_segment_that_was_begun_on_a_full_disk_is_no_leftover() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        let error = segments.spread(&backend, true, roll(1 << 20)).await.expect_err("no room");
+        let error = segments.flush(&backend, true, roll(1 << 20)).await.expect_err("no room");
         assert_eq!(error.code, Code::DiskFull);
         segments.remove_orphans(&backend).await.expect("a sound disk");
         backend.world().set_space_limit(None);
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("room");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("room");
         segments.sync(&backend).await.expect("a sound disk");
         segments.state().encode()
     });

@@ -13,7 +13,7 @@ fn an_empty_partition_is_small_and_has_no_file() {
     let world = MemWorld::new();
     run(&world, 1, |backend| async move {
         let segments = empty();
-        let done = segments.spread(&backend, true, roll(1 << 20)).await.expect("nothing to do");
+        let done = segments.flush(&backend, true, roll(1 << 20)).await.expect("nothing to do");
         assert_eq!(done.bytes, 0);
         segments.sync(&backend).await.expect("nothing to do");
         assert_eq!(segments.state().encode().len(), 44, "its checkpoint is small too");
@@ -31,7 +31,7 @@ fn less_than_a_block_stays_in_memory_and_in_the_checkpoint() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         pushed.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("no I/O");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("no I/O");
         assert_eq!(segments.evict(usize::MAX), 2449, "the tail is kept beside the cache");
         assert_eq!(segments.cached_bytes(), 0);
         segments.sync(&backend).await.expect("no I/O");
@@ -41,7 +41,7 @@ fn less_than_a_block_stays_in_memory_and_in_the_checkpoint() {
     run(&world, 2, move |backend| async move {
         let segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
         read_all(&backend, &segments, &all, 0, 1).await;
-        assert_eq!(segments.unspread_bytes(), 2449);
+        assert_eq!(segments.unflushed_bytes(), 2449);
         assert_eq!(segments.covered(), (4, 1));
     });
 }
@@ -52,13 +52,13 @@ fn nothing_is_spread_before_a_chunk_unless_forced() {
     run(&world, 1, |backend| async move {
         let segments = empty();
         segments.push(batch(1, 0, 1, 60_000, 0));
-        assert_eq!(segments.spread(&backend, false, roll(1 << 20)).await.expect("space").bytes, 0);
+        assert_eq!(segments.flush(&backend, false, roll(1 << 20)).await.expect("space").bytes, 0);
         segments.push(batch(2, 1, 1, 10_000, 0));
-        let done = segments.spread(&backend, false, roll(1 << 20)).await.expect("space");
+        let done = segments.flush(&backend, false, roll(1 << 20)).await.expect("space");
         assert_eq!(done.bytes, 17 * 4096);
-        assert!(segments.unspread_bytes() < 4096);
+        assert!(segments.unflushed_bytes() < 4096);
         segments.push(batch(3, 2, 1, 5_000, 0));
-        assert_eq!(segments.spread(&backend, true, roll(1 << 20)).await.expect("space").bytes, 4096);
+        assert_eq!(segments.flush(&backend, true, roll(1 << 20)).await.expect("space").bytes, 4096);
     });
 }
 
@@ -74,7 +74,7 @@ fn the_cache_serves_the_end_of_the_log_without_copies() {
         assert!(segments.cached(Offset(0), end, 1, &mut out), "all is in memory");
         assert_eq!(out.len(), 1, "one batch although it is larger");
         assert_eq!(out[0].as_ptr(), all[0].bytes.as_ptr(), "shared, not copied");
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
         let half: usize = all[..30].iter().map(|batch| batch.bytes.len()).sum();
         assert_eq!(segments.evict(half), half);
         for from in 0..end.0 {
@@ -100,7 +100,7 @@ fn pending_batches_are_never_evicted() {
         let segments = empty();
         segments.push(batch(1, 0, 1, 9000, 0));
         assert_eq!(segments.evict(usize::MAX), 0);
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
         segments.push(batch(2, 1, 1, 10, 0));
         assert!(segments.evict(usize::MAX) > 9000);
         assert!(segments.cached_bytes() > 0, "the second one is only here");
@@ -132,7 +132,7 @@ fn the_high_watermark_hides_what_is_behind_it() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&backend, true, roll(128 * 1024)).await.expect("space");
+        segments.flush(&backend, true, roll(128 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
         let mut chance = Chance(4);
         for _ in 0..200 {
@@ -169,14 +169,14 @@ fn a_segment_rolls_by_size_and_by_age_and_never_within_a_batch() {
         for i in 0..20 {
             segments.push(batch(i + 1, i, 1, 30_000, 1000 * i as i64));
         }
-        let by_size = segments.spread(&backend, true, roll(100_000)).await.expect("space");
+        let by_size = segments.flush(&backend, true, roll(100_000)).await.expect("space");
         assert_eq!((by_size.sealed, segments.segments()), (6, 7), "three batches each");
         let segments = Segments::empty(spec_at("/data/t/aged/0"));
         for i in 0..20 {
             segments.push(batch(i + 1, i, 1, 10, 1000 * i as i64));
         }
         let limits = crate::RollLimits { segment_bytes: 1 << 20, segment_ms: 4000 };
-        let by_age = segments.spread(&backend, true, limits).await.expect("space");
+        let by_age = segments.flush(&backend, true, limits).await.expect("space");
         assert_eq!((by_age.sealed, segments.segments()), (3, 4), "five seconds each");
     });
 }
@@ -191,7 +191,7 @@ fn retention_names_whole_segments() {
         for i in 0..10 {
             segments.push(batch(i + 1, i, 1, 40_000, 1000 * i as i64));
         }
-        segments.spread(&backend, true, roll(100_000)).await.expect("space");
+        segments.flush(&backend, true, roll(100_000)).await.expect("space");
         assert_eq!(segments.segments(), 5);
         assert_eq!(by_time(10_000, 20_000), None);
         assert_eq!(

@@ -79,8 +79,8 @@ impl Life {
                 self.journal.pushed = until;
                 self.tell();
             }
-            5 => drop(segments.spread(backend, false, roll(segment_bytes)).await.expect("space")),
-            6 => drop(segments.spread(backend, true, roll(segment_bytes)).await.expect("space")),
+            5 => drop(segments.flush(backend, false, roll(segment_bytes)).await.expect("space")),
+            6 => drop(segments.flush(backend, true, roll(segment_bytes)).await.expect("space")),
             7 => {
                 segments.evict(self.chance.below(200_000) as usize);
             }
@@ -98,7 +98,7 @@ impl Life {
     }
 
     async fn checkpoint(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
-        segments.spread(backend, true, roll(self.segment_bytes)).await.expect("space");
+        segments.flush(backend, true, roll(self.segment_bytes)).await.expect("space");
         let state = segments.state().encode();
         segments.sync(backend).await.expect("a sound disk");
         self.journal.checkpoint = Some(state);
@@ -138,7 +138,7 @@ fn protect(backend: &Recorder, state: &SegmentsState) {
     }
     if let Some(active) = &state.active {
         let indexed = if active.index_blocks > 0 { block_position(active.index_blocks) } else { 0 };
-        backend.protect(path(dir, active.base_offset, FileKind::Log), active.spread);
+        backend.protect(path(dir, active.base_offset, FileKind::Log), active.flushed_bytes);
         backend.protect(path(dir, active.base_offset, FileKind::Index), indexed);
     }
 }
@@ -187,12 +187,12 @@ fn what_was_pushed_is_read_back_through_crashes_that_lose_unsynced_sectors() {
 fn spreading_again_after_a_crash_makes_byte_identical_files() {
     let all = batches(11, 800, 3000, false);
     let calm = MemWorld::new();
-    spread_all(&calm, all.clone(), None, 1, None);
+    flush_all(&calm, all.clone(), None, 1, None);
     for seed in 0..10 {
         let world = MemWorld::new();
-        let checkpoint = spread_all(&world, all.clone(), None, seed, Some(300));
+        let checkpoint = flush_all(&world, all.clone(), None, seed, Some(300));
         world.crash(seed);
-        spread_all(&world, all.clone(), checkpoint, seed + 100, None);
+        flush_all(&world, all.clone(), checkpoint, seed + 100, None);
         assert_eq!(files(&world), files(&calm), "seed {seed}");
     }
 }
@@ -206,7 +206,7 @@ fn files(world: &MemWorld) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 }
 
 /// Pushes and spreads everything; checkpoints every 100 batches; ends after `stop_at` polls.
-fn spread_all(
+fn flush_all(
     world: &MemWorld,
     all: Vec<BatchRef>,
     checkpoint: Option<Bytes>,
@@ -223,9 +223,9 @@ fn spread_all(
         let covered = segments.state().covered_index();
         for (i, batch) in all.iter().enumerate().filter(|(_, batch)| batch.index > covered) {
             segments.push(batch.clone());
-            segments.spread(&backend, false, roll(200_000)).await.expect("space");
+            segments.flush(&backend, false, roll(200_000)).await.expect("space");
             if i % 100 == 99 {
-                segments.spread(&backend, true, roll(200_000)).await.expect("space");
+                segments.flush(&backend, true, roll(200_000)).await.expect("space");
                 let state = segments.state().encode();
                 segments.sync(&backend).await.expect("a sound disk");
                 tell.send(state).expect("the test waits");

@@ -26,7 +26,7 @@ fn flushes_of(rounds: &'static [&'static [u64]], seed: u64) -> usize {
                     SegmentsSpec { dir: dir(number).into(), seed: SEED, open_files: open_files.clone() };
                 let segments = Segments::empty(spec);
                 batches(number, 20, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-                segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
+                segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
                 begun.push((number, segments));
             }
             for (number, segments) in begun {

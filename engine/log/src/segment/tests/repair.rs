@@ -17,7 +17,7 @@ fn stored(world: &MemWorld, all: &[BatchRef], segment_bytes: u64) -> Bytes {
     run(world, 1, move |backend| async move {
         let segments = Segments::empty(spec());
         all.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&backend, true, roll(segment_bytes)).await.expect("space");
+        segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
         let state = segments.state().encode();
         segments.sync(&backend).await.expect("a sound disk");
         state
@@ -197,7 +197,7 @@ fn the_end_of_the_active_segment_can_be_given_up_and_the_log_goes_on_behind_it()
         assert!(end.is_empty(), "a reader in the lost end waits for what comes");
         let next = batch(41, 40, 1, 9_000, 0);
         segments.push(next.clone());
-        segments.spread(&backend, true, roll(1 << 20)).await.expect("a new segment");
+        segments.flush(&backend, true, roll(1 << 20)).await.expect("a new segment");
         segments.evict(usize::MAX);
         let read = segments.read(&backend, &budget(), Offset(38), Offset(41), 1).await.expect("stored");
         assert_eq!(read, [next.bytes]);

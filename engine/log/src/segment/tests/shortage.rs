@@ -17,10 +17,10 @@ use tracing::{Event, Metadata, Subscriber};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Spreads and flushes some batches in a task of its own.
-async fn spread_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
+async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
     let (backend, segments) = (backend.clone(), segments.clone());
     let spread = backend.clone().spawn(async move {
-        segments.spread(&backend, true, roll(100_000)).await?;
+        segments.flush(&backend, true, roll(100_000)).await?;
         segments.sync(&backend).await
     });
     spread.await.expect("it only waits");
@@ -49,7 +49,7 @@ fn writing_waits_for_a_descriptor_and_everything_is_durable_then() {
             assert_eq!(later.world().files(), [], "nothing can be opened");
             later.world().set_descriptors_max(2);
         }));
-        spread_all(&backend, &segments).await;
+        flush_all(&backend, &segments).await;
         segments.state().encode()
     });
     world.set_descriptors_max(usize::MAX);
@@ -74,7 +74,7 @@ fn a_shard_closes_files_of_its_own_when_others_have_taken_the_descriptors_and_op
         let all: Vec<_> = (0..40).map(partition).collect();
         backend.world().set_descriptors_max(12);
         for segments in &all {
-            spread_all(&backend, segments).await;
+            flush_all(&backend, segments).await;
             segments.evict(usize::MAX);
         }
         for (number, segments) in (0..).zip(&all) {
@@ -100,7 +100,7 @@ fn a_reader_without_a_descriptor_is_told_to_ask_again_and_nothing_is_taken_for_d
         let written = Rc::new(empty());
         let all = batches(2, 200, 3000, false);
         all.iter().for_each(|batch| written.push(batch.clone()));
-        spread_all(&backend, &written).await;
+        flush_all(&backend, &written).await;
         let segments = Segments::restore(spec(), &written.state());
         drop(written);
         let before = backend.world().written();
@@ -125,7 +125,7 @@ fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
     run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(empty());
         batches(3, 300, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-        spread_all(&backend, &segments).await;
+        flush_all(&backend, &segments).await;
         let mut faults = Faults::default();
         faults.disk.exhausted_open = Chance::per_million(700_000).on(&[DIR]);
         backend.world().set_faults(faults);
@@ -141,13 +141,13 @@ fn a_failed_flush_of_names_fails_every_partition_of_the_shard() {
     run(&MemWorld::new(), 1, |backend| async move {
         let segments = Rc::new(Segments::empty(spec_at("/data/t/topic/0")));
         batches(4, 50, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-        spread_all(&backend, &segments).await;
+        flush_all(&backend, &segments).await;
         backend.create_dir_all(Path::new("/data/t/gone")).await.expect("made");
         backend.world().fail_next(DiskOp::Sync, "trash");
         let files = &segments.spec.open_files;
         let deleted = delete_all(&backend, files, Path::new("/data/t/gone"), Path::new("/data/trash")).await;
         assert_eq!(deleted.expect_err("it is not durable").code, Code::LogFailed);
-        let spread = segments.spread(&backend, true, roll(100_000)).await;
+        let spread = segments.flush(&backend, true, roll(100_000)).await;
         assert_eq!(spread.expect_err("nobody knows which names are on disk").code, Code::LogFailed);
     });
 }
@@ -190,7 +190,7 @@ fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
             later.sleep(10 * MINUTE).await;
             later.world().set_descriptors_max(usize::MAX);
         }));
-        spread_all(&backend, &segments).await;
+        flush_all(&backend, &segments).await;
         files.recover(backend.now());
         assert_eq!(SAID.get(), 1, "hundreds of tries, one line");
         backend.sleep(MINUTE).await;

@@ -27,7 +27,7 @@ fn time_lookup_agrees_with_brute_force() {
             let mut segments = empty();
             let (old, new) = all.split_at(650);
             old.iter().for_each(|batch| segments.push(batch.clone()));
-            segments.spread(&backend, true, roll(segment_bytes)).await.expect("space");
+            segments.flush(&backend, true, roll(segment_bytes)).await.expect("space");
             segments.evict(usize::MAX);
             if restored {
                 segments = Segments::restore(
@@ -60,7 +60,7 @@ fn trim_deletes_whole_segments_and_the_rest_stays() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&backend, true, roll(150_000)).await.expect("space");
+        segments.flush(&backend, true, roll(150_000)).await.expect("space");
         segments.evict(usize::MAX);
         segments.trim(&backend, Offset(30)).await.expect("deletes");
         assert_eq!(
@@ -83,7 +83,7 @@ fn trim_deletes_whole_segments_and_the_rest_stays() {
         );
         assert!(backend.list_dir(Path::new(DIR)).await.expect("there").is_empty());
         segments.push(batch(61, 60, 1, 9_000, 0));
-        segments.spread(&backend, true, roll(150_000)).await.expect("space");
+        segments.flush(&backend, true, roll(150_000)).await.expect("space");
         segments.evict(usize::MAX);
         assert_eq!(
             segments.read(&backend, &budget(), Offset(60), Offset(61), 1).await.expect("stored").len(),
@@ -110,7 +110,7 @@ fn a_crash_after_everything_was_trimmed_harms_nothing() {
     let state = run(&world, 1, move |backend| async move {
         let segments = empty();
         old.into_iter().for_each(|batch| segments.push(batch));
-        segments.spread(&backend, true, roll(150_000)).await.expect("space");
+        segments.flush(&backend, true, roll(150_000)).await.expect("space");
         let state = segments.state().encode();
         segments.sync(&backend).await.expect("sound");
         segments.trim(&backend, Offset(40)).await.expect("deletes");
@@ -123,7 +123,7 @@ fn a_crash_after_everything_was_trimmed_harms_nothing() {
         let segments = Segments::restore(spec(), &SegmentsState::decode(state).expect("intact"));
         let new: Vec<BatchRef> = (40..80).map(|i| batch(i + 1, i, 1, 7_000, 0)).collect();
         new.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&backend, true, roll(150_000)).await.expect("a new segment");
+        segments.flush(&backend, true, roll(150_000)).await.expect("a new segment");
         assert_whole_from_40(&backend, &segments, &new).await;
     });
 }
@@ -136,7 +136,7 @@ fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
         let state = run(&world, 1, move |backend| async move {
             let segments = empty();
             old.into_iter().for_each(|batch| segments.push(batch));
-            segments.spread(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
             let state = segments.state().encode();
             segments.sync(&backend).await.expect("sound");
             segments.log_start_moved(Offset(40));
@@ -154,7 +154,7 @@ fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
             // So little that it fills no block: it would lie in the tail of the segment that went.
             let mut new = vec![batch(41, 40, 1, 100, 0)];
             segments.push(new[0].clone());
-            segments.spread(&backend, true, roll(64 << 20)).await.expect("a new segment");
+            segments.flush(&backend, true, roll(64 << 20)).await.expect("a new segment");
             if known_before {
                 let state = segments.state().encode();
                 segments.sync(&backend).await.expect("sound");
@@ -163,7 +163,7 @@ fn what_comes_behind_a_cleared_log_does_not_count_on_the_segment_that_went() {
             }
             new.extend((41..80).map(|i| batch(i + 1, i, 1, 7_000, 0)));
             new[1..].iter().for_each(|batch| segments.push(batch.clone()));
-            segments.spread(&backend, true, roll(64 << 20)).await.expect("space");
+            segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
             assert_whole_from_40(&backend, &segments, &new).await;
         });
     }
@@ -177,7 +177,7 @@ fn a_big_file_shrinks_in_steps_before_it_goes() {
         for i in 0..25 {
             segments.push(batch(i + 1, i, 1, 2 << 20, 0));
         }
-        segments.spread(&backend, true, roll(45 << 20)).await.expect("space");
+        segments.flush(&backend, true, roll(45 << 20)).await.expect("space");
         segments.evict(usize::MAX);
         let before = backend.now();
         segments.trim(&backend, Offset(25)).await.expect("deletes");
@@ -194,7 +194,7 @@ fn orphans_go_and_what_is_listed_stays() {
     run(&world, 1, move |backend| async move {
         let segments = empty();
         all.iter().for_each(|batch| segments.push(batch.clone()));
-        segments.spread(&backend, true, roll(100_000)).await.expect("space");
+        segments.flush(&backend, true, roll(100_000)).await.expect("space");
         segments.sync(&backend).await.expect("sound");
         let listed = backend.list_dir(Path::new(DIR)).await.expect("there");
         for name in ["00000000000000099999.log", "00000000000000000000.idx.new", "junk"] {
@@ -218,7 +218,7 @@ fn a_deleted_topic_goes_through_the_trash_and_the_trash_is_emptied_at_boot() {
             for number in 0..2 {
                 let segments = Segments::empty(super::support::spec_at(&format!("/data/t/topic/{number}")));
                 batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-                segments.spread(&backend, true, roll(100_000)).await.expect("space");
+                segments.flush(&backend, true, roll(100_000)).await.expect("space");
                 segments.sync(&backend).await.expect("sound");
             }
             backend.sync_dir(Path::new("/")).await.expect("there");
@@ -246,7 +246,7 @@ fn two_that_delete_a_topic_at_once_both_succeed() {
         run(&world, seed, move |backend| async move {
             let segments = Segments::empty(super::support::spec_at("/data/t/topic/0"));
             batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
-            segments.spread(&backend, true, roll(100_000)).await.expect("space");
+            segments.flush(&backend, true, roll(100_000)).await.expect("space");
             let files = files();
             let delete =
                 || delete_all(&backend, &files, Path::new("/data/t/topic"), Path::new("/data/trash"));
@@ -271,7 +271,7 @@ fn a_directory_that_a_killed_process_left_without_a_sync_is_made_durable() {
         let state = run(&world, 2, move |backend| async move {
             let segments = empty();
             pushed.into_iter().for_each(|batch| segments.push(batch));
-            segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
+            segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = segments.state().encode();
             segments.sync(&backend).await.expect("sound");
             state
@@ -296,10 +296,10 @@ fn a_partition_does_not_count_on_another_ones_sync_of_the_directory_that_they_sh
             // The first to come makes `t`, and does not come to its sync.
             let first = Segments::empty(super::support::spec_at("/data/t/other/0"));
             pushed.iter().for_each(|batch| first.push(batch.clone()));
-            first.spread(&backend, true, roll(1 << 20)).await.expect("space");
+            first.flush(&backend, true, roll(1 << 20)).await.expect("space");
             let second = empty();
             pushed.into_iter().for_each(|batch| second.push(batch));
-            second.spread(&backend, true, roll(1 << 20)).await.expect("space");
+            second.flush(&backend, true, roll(1 << 20)).await.expect("space");
             let state = second.state().encode();
             second.sync(&backend).await.expect("sound");
             state
@@ -320,7 +320,7 @@ fn a_retired_partition_writes_nothing_any_more() {
         batches(3, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
         let spreading = {
             let (backend, segments) = (backend.clone(), segments.clone());
-            backend.clone().spawn(async move { segments.spread(&backend, true, roll(1 << 20)).await })
+            backend.clone().spawn(async move { segments.flush(&backend, true, roll(1 << 20)).await })
         };
         backend.sleep(std::time::Duration::from_micros(50)).await;
         segments.retire().await;
@@ -328,7 +328,7 @@ fn a_retired_partition_writes_nothing_any_more() {
             .await
             .expect("deletes");
         segments.push(batch(1_000, 1_000, 1, 100_000, 0));
-        assert_eq!(segments.spread(&backend, true, roll(1 << 20)).await.expect("nothing to do").bytes, 0);
+        assert_eq!(segments.flush(&backend, true, roll(1 << 20)).await.expect("nothing to do").bytes, 0);
         segments.sync(&backend).await.expect("nothing to do");
         segments.trim(&backend, Offset(1_001)).await.expect("nothing to do");
         drop(spreading.await);
@@ -368,7 +368,7 @@ fn readers_spreader_and_trimmer_do_not_disturb_each_other() {
             for (i, batch) in all.iter().enumerate() {
                 segments.push(batch.clone());
                 if i % 20 == 0 {
-                    segments.spread(&backend, i % 40 == 0, roll(200_000)).await.expect("space");
+                    segments.flush(&backend, i % 40 == 0, roll(200_000)).await.expect("space");
                     segments.evict(100_000);
                 }
                 if i % 150 == 149 {
@@ -400,8 +400,8 @@ fn a_state_taken_right_after_a_forced_spread_has_less_than_a_block_inline() {
             })
         };
         for _ in 0..10 {
-            segments.spread(&backend, true, roll(1 << 20)).await.expect("space");
-            assert!(segments.unspread_bytes() < 4096, "at this very moment");
+            segments.flush(&backend, true, roll(1 << 20)).await.expect("space");
+            assert!(segments.unflushed_bytes() < 4096, "at this very moment");
             assert_eq!(segments.state().covered_index(), segments.covered().0);
             backend.sleep(std::time::Duration::from_micros(300)).await;
         }
@@ -415,7 +415,7 @@ fn readers_never_have_more_in_flight_than_the_budget() {
     run(&world, 1, |backend| async move {
         let segments = Rc::new(empty());
         (0..200).for_each(|i| segments.push(batch(i + 1, i, 1, 20_000, 0)));
-        segments.spread(&backend, true, roll(64 << 20)).await.expect("space");
+        segments.flush(&backend, true, roll(64 << 20)).await.expect("space");
         segments.evict(usize::MAX);
         let small = ReadBudget::new(64 * 1024, 64 * 1024);
         let large = ReadBudget::new(1 << 20, 128 * 1024);

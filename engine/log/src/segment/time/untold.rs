@@ -65,7 +65,7 @@ impl<B: IoBackend> Segments<B> {
         self.check_failed()?;
         let active = self.inner().active.clone().filter(|active| active.first_timestamp == UNTOLD);
         let Some(mut active) = active.filter(|_| !self.inner().retired) else { return Ok(()) };
-        if active.spread > 0 {
+        if active.flushed_bytes > 0 {
             self.seal_active(backend).await?;
             // What other producers told is not the latest time of all.
             if let Some(sealed) = self.inner_mut().sealed.last_mut() {
@@ -171,7 +171,7 @@ mod tests {
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
             let old = Segments::empty(spec());
             (1..=COUNT).for_each(|number| old.push(untold(number)));
-            old.spread(&backend, true, ROLL).await.expect("a sound disk");
+            old.flush(&backend, true, ROLL).await.expect("a sound disk");
             assert!(old.segments() > 3 && old.has_untold_times() && old.max_timestamp().is_none());
             let (cutoff, all) = (UnixMillis(1_000 * COUNT as i64 - 5_000), Offset(u64::MAX));
             assert_eq!(old.expired_by_age(cutoff, all), None, "that is the fault");
@@ -204,7 +204,7 @@ mod tests {
             let mixed = Segments::empty(spec());
             let told = BatchRef { max_timestamp: 2_000, ..untold(2) };
             [untold(1), told, untold(3)].into_iter().for_each(|batch| mixed.push(batch));
-            mixed.spread(&backend, true, ROLL).await.expect("a sound disk");
+            mixed.flush(&backend, true, ROLL).await.expect("a sound disk");
             assert_eq!((mixed.segments(), mixed.max_timestamp()), (1, Some(UnixMillis(2_000))));
             assert!(mixed.has_untold_times());
             let budget = ReadBudget::new(512 * 1024, 128 * 1024);
@@ -231,7 +231,7 @@ mod tests {
                 max_timestamp: UNTOLD,
                 bytes,
             });
-            small.spread(&backend, true, ROLL).await.expect("a sound disk");
+            small.flush(&backend, true, ROLL).await.expect("a sound disk");
             small
                 .learn_times(&backend, &ReadBudget::new(512 * 1024, 128 * 1024))
                 .await

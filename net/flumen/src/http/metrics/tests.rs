@@ -49,7 +49,7 @@ fn shard(number: u16) -> ShardReport {
             future_timestamp_partitions: 16,
         },
         log: LogStats {
-            spread_bytes: 11,
+            segment_flush_bytes: 11,
             written_once_bytes: 7,
             checkpoints: 12,
             files_freed: 13,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// One value of several rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+pub struct RoundStats {
     /// The smallest round.
     pub min: f64,
     /// The median round.
@@ -14,9 +14,9 @@ pub struct Spread {
     pub max: f64,
 }
 
-impl Spread {
+impl RoundStats {
     /// The spread of the rounds' values; `None` without rounds. Values that are not numbers are a bug.
-    pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
+    pub fn of(values: impl IntoIterator<Item = f64>) -> Option<RoundStats> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(|a, b| a.partial_cmp(b).expect("figures are numbers"));
         let (min, max) = (*values.first()?, *values.last()?);
@@ -26,7 +26,7 @@ impl Spread {
         } else {
             f64::midpoint(values[middle - 1], values[middle])
         };
-        Some(Spread { min: round(min, 1e4), median: round(median, 1e4), max: round(max, 1e4) })
+        Some(RoundStats { min: round(min, 1e4), median: round(median, 1e4), max: round(max, 1e4) })
     }
 }
 
@@ -36,13 +36,13 @@ mod tests {
 
     #[test]
     fn one_wild_round_moves_the_extremes_but_not_the_median() {
-        let spread = Spread::of([1.0, 1.1, 900.0, 1.2, 0.9]).unwrap();
-        assert_eq!(spread, Spread { min: 0.9, median: 1.1, max: 900.0 });
+        let spread = RoundStats::of([1.0, 1.1, 900.0, 1.2, 0.9]).unwrap();
+        assert_eq!(spread, RoundStats { min: 0.9, median: 1.1, max: 900.0 });
     }
 
     #[test]
     fn an_even_number_of_rounds_takes_the_middle_of_the_two() {
-        assert_eq!(Spread::of([4.0, 2.0]).unwrap().median, 3.0);
-        assert_eq!(Spread::of([]), None);
+        assert_eq!(RoundStats::of([4.0, 2.0]).unwrap().median, 3.0);
+        assert_eq!(RoundStats::of([]), None);
     }
 }

@@ -11,15 +11,15 @@ use std::rc::Rc;
 impl<B: IoBackend> ShardLog<B> {
     /// Spreads what has become enough and keeps the cache in its budget, until [`ShardLog::close`]. An error is a
     /// failed write other than a full disk: the process must end.
-    pub async fn run_spreader(&self, events: Rc<dyn LogEvents>) -> Result<()> {
+    pub async fn run_segment_flusher(&self, events: Rc<dyn LogEvents>) -> Result<()> {
         while !self.closing.get() {
-            let next = self.spread_queue.borrow_mut().pop_front();
+            let next = self.flush_queue.borrow_mut().pop_front();
             match next {
                 Some(log) => {
                     // Putting a step together takes long: whoever was just told of an ack goes first.
                     self.backend.yield_now().await;
-                    log.spread_queued.set(false);
-                    self.spread(&log, &*events, false).await?;
+                    log.flush_queued.set(false);
+                    self.flush_to_segments(&log, &*events, false).await?;
                     // Under load the queue is never empty.
                     let mut left = self.cache_order.borrow().len();
                     while left > 0 && self.is_cache_over() && self.evict(&*events).await? {
@@ -27,7 +27,7 @@ impl<B: IoBackend> ShardLog<B> {
                     }
                 }
                 None if self.is_cache_over() && self.evict(&*events).await? => {}
-                None => self.spread_wake.notified().await,
+                None => self.flush_wake.notified().await,
             }
         }
         Ok(())
@@ -37,7 +37,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.cached_bytes.get() > self.spec.limits.cache_bytes
     }
 
-    pub(super) async fn spread(
+    pub(super) async fn flush_to_segments(
         &self,
         log: &Rc<RaftGroupLog<B>>,
         events: &dyn LogEvents,
@@ -48,10 +48,10 @@ impl<B: IoBackend> ShardLog<B> {
             return Ok(());
         }
         let roll = events.roll_limits(log.raft_group());
-        match segments.spread(&self.backend, force, roll).await {
+        match segments.flush(&self.backend, force, roll).await {
             Ok(done) => {
                 self.bump(|stats| {
-                    stats.spread_bytes += done.bytes;
+                    stats.segment_flush_bytes += done.bytes;
                     stats.segments_rolled += done.sealed;
                 });
                 Ok(())
@@ -76,7 +76,7 @@ impl<B: IoBackend> ShardLog<B> {
         let mut freed = segments.evict(bytes);
         if freed < bytes {
             // Less than a block needs no write: it is then kept beside the cache.
-            self.spread(&log, events, true).await?;
+            self.flush_to_segments(&log, events, true).await?;
             freed += segments.evict(bytes - freed);
         }
         self.cached_bytes.set(self.cached_bytes.get().saturating_sub(freed));
