@@ -171,7 +171,7 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
             "slow_us": written.slow_us,
         },
         "spread_bytes": stats.segment_flush_bytes,
-        "written_once_bytes": stats.written_once_bytes,
+        "written_once_bytes": stats.bypass_bytes,
         "checkpoints": stats.checkpoints,
         "journal_files_freed": stats.files_freed,
         "segments_rolled": stats.segments_rolled,

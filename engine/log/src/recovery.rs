@@ -124,8 +124,8 @@ pub async fn recover<B: IoBackend>(
     let has = |feature| superblock.as_ref().is_some_and(|(block, _)| block.has(feature));
     let log = ShardLog::assemble(backend.clone(), spec, journal, logs, by_file, budget, open_files);
     log.is_member.set(has(Feature::Cluster));
-    if has(Feature::WriteOnce) {
-        log.write_once();
+    if has(Feature::JournalBypass) {
+        log.enable_bypass();
     }
     let mut raft_groups = Vec::with_capacity(replaying.len());
     for (_, raft_group) in replaying {

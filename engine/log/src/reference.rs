@@ -10,11 +10,11 @@ use std::ops::Range;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Segment, position and length, in front of the batch's two ends.
-const SPOT_BYTES: usize = 16;
+const LOCATION_BYTES: usize = 16;
 
 /// Where a batch lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct BatchLocation {
     /// The base offset that names the file.
     pub(crate) segment: u64,
     /// Of the batch's first byte.
@@ -23,43 +23,43 @@ pub(crate) struct Spot {
     pub(crate) bytes: u64,
 }
 
-impl Spot {
+impl BatchLocation {
     pub(crate) fn end(&self) -> u64 {
         self.position + self.bytes
     }
 
     /// The blocks that a frame refers to; empty for a small batch. The header is never in them: its checksum proves them.
-    pub(crate) fn referred(&self) -> Range<u64> {
+    pub(crate) fn referenced(&self) -> Range<u64> {
         let start = (self.position + BATCH_HEADER_BYTES as u64).next_multiple_of(BLOCK);
         start..(self.end() - self.end() % BLOCK).max(start)
     }
 
-    pub(crate) fn referred_bytes(&self) -> u64 {
-        self.referred().end - self.referred().start
+    pub(crate) fn referenced_bytes(&self) -> u64 {
+        self.referenced().end - self.referenced().start
     }
 
     fn head_bytes(&self) -> usize {
-        (self.referred().start - self.position) as usize
+        (self.referenced().start - self.position) as usize
     }
 }
 
 /// The payload of a `Reference` frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reference {
-    pub(crate) spot: Spot,
+    pub(crate) location: BatchLocation,
     /// What is in front of the blocks, then what is behind them.
     ends: Bytes,
 }
 
 impl Reference {
     /// The payload for a batch whose spot has blocks of its own.
-    pub(crate) fn encode(spot: Spot, batch: &[u8]) -> Bytes {
-        let (head, rest) = batch.split_at(spot.head_bytes());
-        let tail = &rest[spot.referred_bytes() as usize..];
-        let mut out = BytesMut::with_capacity(SPOT_BYTES + head.len() + tail.len());
-        out.put_u64_le(spot.segment);
-        out.put_u32_le(u32::try_from(spot.position).expect("positions in a segment fit 32 bits"));
-        out.put_u32_le(u32::try_from(spot.bytes).expect("a batch is far smaller"));
+    pub(crate) fn encode(location: BatchLocation, batch: &[u8]) -> Bytes {
+        let (head, rest) = batch.split_at(location.head_bytes());
+        let tail = &rest[location.referenced_bytes() as usize..];
+        let mut out = BytesMut::with_capacity(LOCATION_BYTES + head.len() + tail.len());
+        out.put_u64_le(location.segment);
+        out.put_u32_le(u32::try_from(location.position).expect("positions in a segment fit 32 bits"));
+        out.put_u32_le(u32::try_from(location.bytes).expect("a batch is far smaller"));
         out.put_slice(head);
         out.put_slice(tail);
         out.freeze()
@@ -69,16 +69,17 @@ impl Reference {
     pub(crate) fn decode(payload: &Bytes) -> Option<Reference> {
         let mut reader = Reader::new(payload.clone(), "a reference");
         let (segment, position, bytes) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
-        let spot = Spot { segment, position: position.into(), bytes: bytes.into() };
-        let ends = payload.slice(SPOT_BYTES..);
-        let adds_up = spot.referred_bytes() > 0 && spot.referred_bytes() + ends.len() as u64 == spot.bytes;
-        (adds_up && bytes as usize <= BATCH_BYTES_HARD_MAX).then_some(Reference { spot, ends })
+        let location = BatchLocation { segment, position: position.into(), bytes: bytes.into() };
+        let ends = payload.slice(LOCATION_BYTES..);
+        let adds_up = location.referenced_bytes() > 0
+            && location.referenced_bytes() + ends.len() as u64 == location.bytes;
+        (adds_up && bytes as usize <= BATCH_BYTES_HARD_MAX).then_some(Reference { location, ends })
     }
 
     /// The batch, with what was read of its blocks; none when that is not what was written there.
     pub(crate) fn batch(&self, blocks: &[u8]) -> Option<Bytes> {
-        let (head, tail) = self.ends.split_at(self.spot.head_bytes());
-        let mut whole = BytesMut::with_capacity(self.spot.bytes as usize);
+        let (head, tail) = self.ends.split_at(self.location.head_bytes());
+        let mut whole = BytesMut::with_capacity(self.location.bytes as usize);
         [head, blocks, tail].into_iter().for_each(|part| copy::append(&mut whole, part));
         let batch = BatchView::parse(&whole).ok()?;
         let is_intact = batch.total_bytes() == whole.len() && batch.check_crc().is_ok();
@@ -103,17 +104,18 @@ mod tests {
     #[test]
     fn a_reference_has_exactly_these_bytes() {
         let batch: Vec<u8> = [vec![0xaa; 96], vec![0xbb; BLOCK_BYTES], vec![0xcc; 3]].concat();
-        let spot = Spot { segment: 0x0102_0304_0506_0708, position: 4000, bytes: batch.len() as u64 };
+        let location =
+            BatchLocation { segment: 0x0102_0304_0506_0708, position: 4000, bytes: batch.len() as u64 };
         let numbers = [8, 7, 6, 5, 4, 3, 2, 1, 0xa0, 0x0f, 0, 0, 0x63, 0x10, 0, 0];
-        assert_eq!(Reference::encode(spot, &batch), [&numbers[..], &[0xaa; 96], &[0xcc; 3]].concat());
+        assert_eq!(Reference::encode(location, &batch), [&numbers[..], &[0xaa; 96], &[0xcc; 3]].concat());
     }
 
     #[test]
     fn a_header_that_reaches_into_a_block_keeps_all_of_it_in_the_frame() {
-        let referred = |position| Spot { segment: 0, position, bytes: 3 * BLOCK }.referred();
-        assert_eq!(referred(0), BLOCK..3 * BLOCK);
-        assert_eq!(referred(BLOCK - 61), BLOCK..3 * BLOCK);
-        assert_eq!(referred(BLOCK - 60), 2 * BLOCK..3 * BLOCK);
+        let referenced = |position| BatchLocation { segment: 0, position, bytes: 3 * BLOCK }.referenced();
+        assert_eq!(referenced(0), BLOCK..3 * BLOCK);
+        assert_eq!(referenced(BLOCK - 61), BLOCK..3 * BLOCK);
+        assert_eq!(referenced(BLOCK - 60), 2 * BLOCK..3 * BLOCK);
     }
 
     proptest! {
@@ -122,10 +124,10 @@ mod tests {
             position in 0..3 * BLOCK, value_bytes in 8_300..30_000usize, hit in any::<prop::sample::Index>(),
         ) {
             let batch = batch(value_bytes);
-            let spot = Spot { segment: 7, position, bytes: batch.len() as u64 };
-            let payload = Reference::encode(spot, &batch);
+            let location = BatchLocation { segment: 7, position, bytes: batch.len() as u64 };
+            let payload = Reference::encode(location, &batch);
             let reference = Reference::decode(&payload).expect("it adds up");
-            let mut blocks = batch[spot.head_bytes()..][..spot.referred_bytes() as usize].to_vec();
+            let mut blocks = batch[location.head_bytes()..][..location.referenced_bytes() as usize].to_vec();
             prop_assert_eq!(reference.batch(&blocks), Some(batch));
             prop_assert_eq!(reference.batch(&blocks[BLOCK_BYTES..]), None, "the file ends too early");
             *hit.get_mut(&mut blocks) ^= 1;

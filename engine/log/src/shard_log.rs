@@ -5,11 +5,11 @@
 
 mod appends;
 mod backfill;
+mod bypass;
 mod checkpointer;
 mod copy;
 mod install;
 mod large;
-mod once;
 mod open;
 mod removal;
 mod segment_flusher;
@@ -34,10 +34,10 @@ use uuid::Uuid;
 
 use appends::InFlight;
 pub use backfill::Backfill;
+use bypass::Bypass;
 pub(crate) use checkpointer::join_parts;
 pub use flumen_model::Pieces;
 pub use install::Image;
-use once::Once;
 use space::Space;
 
 /// Where a shard lies and how large it may grow.
@@ -115,7 +115,7 @@ pub struct LogStats {
     /// Bytes written to segments.
     pub segment_flush_bytes: u64,
     /// Those of them that the journal only refers to.
-    pub written_once_bytes: u64,
+    pub bypass_bytes: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
     /// Journal files freed.
@@ -148,7 +148,7 @@ pub struct ShardLog<B: IoBackend> {
     pub(crate) budget: Rc<ReadBudget>,
     pub(crate) open_files: Rc<OpenFiles<B>>,
     space: Space<B>,
-    once: Once,
+    bypass: Bypass,
     closing: Cell<bool>,
     /// A journal file is not free for entries that are neither applied nor replaced yet.
     awaits_commits: Cell<bool>,
@@ -173,9 +173,9 @@ impl<B: IoBackend> ShardLog<B> {
         open_files: Rc<OpenFiles<B>>,
     ) -> Rc<ShardLog<B>> {
         let sequence = backend.entropy();
-        let is_referred =
-            |log: &&Rc<RaftGroupLog<B>>| log.segments().is_some_and(|one| one.referred_bytes() > 0);
-        let referred = raft_groups.values().filter(is_referred).map(|log| log.raft_group()).collect();
+        let is_referenced =
+            |log: &&Rc<RaftGroupLog<B>>| log.segments().is_some_and(|one| one.referenced_bytes() > 0);
+        let referenced = raft_groups.values().filter(is_referenced).map(|log| log.raft_group()).collect();
         Rc::new_cyclic(|this| ShardLog {
             this: this.clone(),
             backend,
@@ -193,7 +193,7 @@ impl<B: IoBackend> ShardLog<B> {
             budget,
             open_files,
             space: Space::default(),
-            once: Once::new(referred),
+            bypass: Bypass::new(referenced),
             closing: Cell::new(false),
             awaits_commits: Cell::new(false),
             due: RefCell::default(),
@@ -236,7 +236,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Whether the journal has room for another append of this size.
     pub fn admits(&self, bytes: usize) -> bool {
-        self.journal.admits(bytes + self.once.held_bytes.get())
+        self.journal.admits(bytes + self.bypass.held_bytes.get())
     }
 
     /// Waits for the journal to free room; may wake early.
@@ -400,7 +400,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// What is held for runs is written first.
     fn close_journal_when_free(&self) {
-        if self.closing.get() && !self.once.holds_any() {
+        if self.closing.get() && !self.bypass.holds_any() {
             self.journal.close();
         }
     }

@@ -5,7 +5,7 @@
 mod features;
 mod member;
 
-pub use features::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+pub use features::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 pub use member::{FIRST_MEMBERS_MAX, Member};
 
 use flumen_io::{Access, Buf, Durability, File, IoBackend};

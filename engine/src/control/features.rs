@@ -5,7 +5,7 @@ use super::{Control, closing};
 use crate::metadata::{Command, Metadata, MetadataView, Node, NodeState};
 use crate::shard::Shard;
 use flumen_io::IoBackend;
-use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{Code, Error, NodeId, Result};
 use std::cell::OnceCell;
 use std::time::Duration;
@@ -152,8 +152,8 @@ impl<B: IoBackend> Shard<B> {
     pub(crate) async fn take_on_finalized(&self, view: &MetadataView) -> Result<()> {
         let new = view.features() & !self.view.borrow().features() & !FEATURES_OF_MEMBERS;
         check_known(new)?;
-        let is_final = new != 0 && FEATURES_BEFORE_WRITE_ONCE & !view.features() == 0;
-        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::WriteOnce)) {
+        let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
+        for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
             while let Err(error) = self.log.take_on(feature).await {
                 tracing::error!(%error, feature = feature.what(), "the directory cannot take on yet what the cluster uses");
                 self.backend.sleep(AGAIN).await;

@@ -205,8 +205,9 @@ pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
         // Before the lock, which would leave a file in somebody else's directory.
         Superblock::read(&backend, &data).await?.ok_or_else(|| holds_no_node(&data))?;
         let _lock = lock(&backend, &data).await?;
-        let had = Superblock::load(&backend, &data).await?.is_some_and(|block| block.has(Feature::WriteOnce));
-        Superblock::take_on(&backend, &data, Feature::WriteOnce).await.map(|()| !had)
+        let had =
+            Superblock::load(&backend, &data).await?.is_some_and(|block| block.has(Feature::JournalBypass));
+        Superblock::take_on(&backend, &data, Feature::JournalBypass).await.map(|()| !had)
     })
 }
 
@@ -245,7 +246,7 @@ pub(crate) async fn format<B: IoBackend>(
         format_version: FORMAT_VERSION,
         reader_version_min: FORMAT_VERSION,
         finalized_version: FORMAT_VERSION,
-        features: if config.limits.write_once_bytes_min > 0 { Feature::WriteOnce as u64 } else { 0 },
+        features: if config.limits.write_once_bytes_min > 0 { Feature::JournalBypass as u64 } else { 0 },
         directory_id: uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid(),
         cluster_id: Uuid::nil(),
         node_name,

@@ -15,7 +15,9 @@ use flumen_engine::metadata::{
 };
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
-use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Superblock};
+use flumen_log::superblock::{
+    FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Superblock,
+};
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
 use flumen_peers::{Door, Roster};
@@ -241,7 +243,7 @@ async fn propose_birth<B: IoBackend>(
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
         let was_empty = matches!(shard.command(&init).await?, Outcome::Born);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
-        let features = if was_empty { FEATURES_BEFORE_WRITE_ONCE } else { FEATURE_MOVES };
+        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_MOVES };
         shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
         if was_empty {
             drop(backend.spawn(finalize_when_grown(

@@ -52,7 +52,7 @@ fn on_a_node<F: Future<Output = ()> + 'static>(client: impl FnOnce(MemHost) -> F
 /// What a version must know that opens the directory of the running node, beside what every new one has.
 async fn formats_taken_on(backend: &MemHost) -> u64 {
     let (superblock, _) = Superblock::read(backend, &config(1).data).await.unwrap().unwrap();
-    superblock.features & !(flumen_log::superblock::Feature::WriteOnce as u64)
+    superblock.features & !(flumen_log::superblock::Feature::JournalBypass as u64)
 }
 
 /// What the tests want of a Kafka client.

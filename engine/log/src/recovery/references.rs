@@ -6,7 +6,7 @@ use super::Replay;
 use super::replayer::Replayer;
 use crate::journal::{Frame, FrameKind, ScannedFrame};
 use crate::raft_group_state::CorruptRange;
-use crate::reference::{Reference, Spot};
+use crate::reference::{BatchLocation, Reference};
 use crate::segment::SegmentCorruption;
 use crate::ways;
 use flumen_io::IoBackend;
@@ -14,7 +14,7 @@ use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use std::collections::BTreeMap;
 
 /// Raft index, term and spot of a reference.
-pub(super) type Found = (u64, u32, Spot);
+pub(super) type Found = (u64, u32, BatchLocation);
 
 /// The references that no later frame has replaced, by group and in order.
 #[derive(Default)]
@@ -30,7 +30,11 @@ impl References {
             found.truncate(found.partition_point(|(index, ..)| *index < frame.index));
         }
         if frame.kind == FrameKind::Reference {
-            self.0.entry(frame.raft_group).or_default().push((frame.index, frame.term, decode(frame)?.spot));
+            self.0.entry(frame.raft_group).or_default().push((
+                frame.index,
+                frame.term,
+                decode(frame)?.location,
+            ));
         }
         Ok(())
     }

@@ -85,10 +85,10 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 true => None,
                 false => Some(restore_segments(&spec, open_files, id, &state, base.log_start)?),
             };
-            for (index, term, spot) in
+            for (index, term, location) in
                 base.references.into_iter().filter(|(index, ..)| *index > state.start.index.0)
             {
-                segments.iter().for_each(|segments| segments.restore_reference(index, term, spot));
+                segments.iter().for_each(|segments| segments.restore_reference(index, term, location));
             }
             let log = Rc::new(RaftGroupLog::new(id, state, segments));
             raft_groups.insert(id, Replaying::new(log, base.lsn, base.file_seq));

@@ -1,9 +1,9 @@
 //! Recovery of damaged groups: nothing acked goes, and the journal moves on without them.
 
 mod anew;
+mod bypass;
 mod freeing;
 mod histories;
-mod once;
 mod outcome;
 mod voters;
 

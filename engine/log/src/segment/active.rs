@@ -7,7 +7,7 @@ use super::entry::{ChunkMeta, ENTRY_BYTES, IndexEntry, Place};
 use super::index_file::{self, Footer, INDEX_BLOCK_ENTRIES};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
-use crate::reference::Spot;
+use crate::reference::BatchLocation;
 use bytes::Bytes;
 use crc32c::crc32c_append;
 use flumen_model::node::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -107,8 +107,8 @@ impl ActiveSegment {
     }
 
     /// Where a batch would lie that came now.
-    pub(crate) fn next_spot(&self, batch: &BatchRef) -> Spot {
-        Spot { segment: self.base_offset, position: self.bytes, bytes: batch.bytes.len() as u64 }
+    pub(crate) fn next_location(&self, batch: &BatchRef) -> BatchLocation {
+        BatchLocation { segment: self.base_offset, position: self.bytes, bytes: batch.bytes.len() as u64 }
     }
 
     /// Gives a batch its place behind the last one. Its bytes are taken with [`ActiveSegment::take`].

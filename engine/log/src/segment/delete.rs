@@ -161,7 +161,7 @@ impl<B: IoBackend> Segments<B> {
             let begun = || inner.cache.pending().next().map(|batch| batch.base_offset);
             let bases = sealed.chain(inner.active.as_ref().map(|active| active.base_offset).or_else(begun));
             bases
-                .chain(inner.ahead.segments().collect::<BTreeSet<_>>())
+                .chain(inner.bypass.segments().collect::<BTreeSet<_>>())
                 .flat_map(|base| [FileKind::Log, FileKind::Index].map(|kind| path(dir, base, kind)))
                 .collect()
         };

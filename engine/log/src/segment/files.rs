@@ -5,7 +5,7 @@ use super::index_file::IndexBlock;
 use super::lru::Lru;
 use super::names::DirSyncs;
 use super::room::Shortage;
-use super::spares::Spares;
+use super::spares::RecycledFiles;
 use crate::shortage::{Lack, Refusal};
 use flumen_io::{Access, IoBackend};
 use flumen_model::{Code, Error};
@@ -62,7 +62,7 @@ pub struct OpenFiles<B: IoBackend> {
     next_owner: Cell<u64>,
     open_max: usize,
     pub(super) shortage: Shortage,
-    pub(super) spares: Spares,
+    pub(super) recycled: RecycledFiles,
     pub(super) dir_syncs: DirSyncs,
     /// Nobody knows which names are on disk.
     pub(super) dir_sync_failed: Cell<bool>,
@@ -77,7 +77,7 @@ impl<B: IoBackend> OpenFiles<B> {
             next_owner: Cell::new(0),
             open_max,
             shortage: Shortage::default(),
-            spares: Spares::default(),
+            recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
         }

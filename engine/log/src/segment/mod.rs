@@ -54,7 +54,7 @@ pub(crate) use gate::Gate;
 pub use index_file::fuzz_index;
 pub use repair::Repaired;
 pub use retained::DeletedPrefix;
-pub(crate) use run::Run;
+pub(crate) use run::BypassWrite;
 pub use segments::{BatchRef, Segments, SegmentsSpec};
 pub use spread::FlushStats;
 pub use state::{SegmentsState, fuzz_state};

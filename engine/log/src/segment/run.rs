@@ -3,12 +3,12 @@
 //! places and checksums, and leaves out the write.
 
 use super::active::ActiveSegment;
-use super::ahead::Referred;
+use super::ahead::ReferencedBatch;
 use super::files::{FileKind, write_failed};
 use super::segments::{BatchRef, Inner, Segments};
 use super::stream::Stream;
 use super::verify::SegmentCorruption;
-use crate::reference::{Reference, Spot};
+use crate::reference::{BatchLocation, Reference};
 use crate::stubborn;
 use bytes::Bytes;
 use flumen_io::{Access, Durability, File, IoBackend};
@@ -20,15 +20,15 @@ use std::ops::Range;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Batches that have their spots, and are to be written with [`Segments::write_run`].
-pub(crate) struct Run<B: IoBackend> {
+pub(crate) struct BypassWrite<B: IoBackend> {
     file: B::File,
     blocks: Range<u64>,
     stream: Stream,
     /// Those that frames will refer to, by their Raft indexes.
-    pub(crate) spots: Vec<(u64, Spot)>,
+    pub(crate) locations: Vec<(u64, BatchLocation)>,
 }
 
-impl<B: IoBackend> Run<B> {
+impl<B: IoBackend> BypassWrite<B> {
     pub(crate) fn bytes(&self) -> usize {
         (self.blocks.end - self.blocks.start) as usize
     }
@@ -43,71 +43,72 @@ impl<B: IoBackend> Segments<B> {
     pub(crate) fn replace_from(&self, index: u64) {
         let inner = &mut *self.inner_mut();
         let active = inner.active.as_ref().map(|active| active.base_offset);
-        if inner.ahead.replace_from(index, active) {
+        if inner.bypass.replace_from(index, active) {
             inner.closed = active;
         }
     }
 
     /// Whether batches must be told with [`Segments::foresee`] even where they are no long run.
-    pub(crate) fn is_foreseeing(&self) -> bool {
-        !self.inner().ahead.open.is_empty()
+    pub(crate) fn is_tracking_uncommitted(&self) -> bool {
+        !self.inner().bypass.uncommitted.is_empty()
     }
 
     /// Notes batches that are not committed yet, in order.
-    pub(crate) fn foresee(&self, batches: impl Iterator<Item = BatchRef>) {
-        let ahead = &mut self.inner_mut().ahead;
-        batches.for_each(|batch| ahead.foresee(batch));
+    pub(crate) fn track_uncommitted(&self, batches: impl Iterator<Item = BatchRef>) {
+        let ahead = &mut self.inner_mut().bypass;
+        batches.for_each(|batch| ahead.track_uncommitted(batch));
     }
 
     /// Gives the foreseen batches from an index on their spots, those of `bytes_min` and more; none when it cannot be told yet
     /// where they will lie.
-    pub(crate) fn plan_run(&self, from_index: u64, bytes_min: usize) -> Option<Run<B>> {
+    pub(crate) fn plan_bypass(&self, from_index: u64, bytes_min: usize) -> Option<BypassWrite<B>> {
         let inner = &mut *self.inner_mut();
-        inner.ahead.is_wanted = true;
+        inner.bypass.is_wanted = true;
         let active = inner.active.clone().filter(|active| inner.closed != Some(active.base_offset))?;
         let file = self.spec.open_files.get(self.owner, active.base_offset, FileKind::Durable)?;
-        let referred = inner.foreseen(&active, from_index, bytes_min)?;
-        let blocks = referred.first()?.written.start..referred.last()?.written.end;
+        let referenced = inner.planned_references(&active, from_index, bytes_min)?;
+        let blocks = referenced.first()?.written.start..referenced.last()?.written.end;
         if inner.retired || blocks.end > inner.allocated? {
             return None;
         }
-        let batches = inner.cache.pending().chain(&inner.ahead.open).map(|batch| batch.bytes.clone());
+        let batches = inner.cache.pending().chain(&inner.bypass.uncommitted).map(|batch| batch.bytes.clone());
         let mut stream: Stream = std::iter::once(active.tail.clone()).chain(batches).collect();
         stream.pour(blocks.start - active.flushed_bytes, |_| {});
-        let spots = referred.iter().map(|one| (one.index, one.spot)).collect();
-        referred.into_iter().for_each(|one| inner.ahead.refer(one));
-        inner.ahead.writing += 1;
-        Some(Run { file, blocks, stream, spots })
+        let locations = referenced.iter().map(|one| (one.index, one.location)).collect();
+        referenced.into_iter().for_each(|one| inner.bypass.add_reference(one));
+        inner.bypass.writing += 1;
+        Some(BypassWrite { file, blocks, stream, locations })
     }
 
     /// Writes a run durably.
     ///
     /// # Errors
     /// [`Code::DiskFull`]: nothing may refer to it, and the spreader will write it. Anything else is a failed device.
-    pub(crate) async fn write_run(&self, backend: &B, mut run: Run<B>) -> Result<()> {
-        let buf = run.stream.fill(backend, run.blocks.end - run.blocks.start);
-        let (written, _) = run.file.write_at(buf, run.blocks.start, Durability::Durable).await;
-        let path = || self.path(run.spots[0].1.segment, FileKind::Log);
+    pub(crate) async fn write_bypass(&self, backend: &B, mut bypass_write: BypassWrite<B>) -> Result<()> {
+        let buf = bypass_write.stream.fill(backend, bypass_write.blocks.end - bypass_write.blocks.start);
+        let (written, _) =
+            bypass_write.file.write_at(buf, bypass_write.blocks.start, Durability::Durable).await;
+        let path = || self.path(bypass_write.locations[0].1.segment, FileKind::Log);
         let written = written.map_err(|error| write_failed(&path(), "write to", &error));
         let inner = &mut *self.inner_mut();
         if let Err(error) = &written {
-            run.spots.iter().for_each(|(_, spot)| inner.ahead.withdraw(*spot));
+            bypass_write.locations.iter().for_each(|(_, location)| inner.bypass.withdraw(*location));
             inner.failed |= error.code != Code::DiskFull;
         }
-        inner.ahead.writing -= 1;
-        self.landed.notify_all();
+        inner.bypass.writing -= 1;
+        self.bypass_done.notify_all();
         written
     }
 
     /// Waits until no run is on its way. The caller has seen to it that none begins.
-    pub(super) async fn runs_landed(&self) {
-        while self.inner().ahead.writing > 0 {
-            self.landed.notified().await;
+    pub(super) async fn wait_for_bypass_writes(&self) {
+        while self.inner().bypass.writing > 0 {
+            self.bypass_done.notified().await;
         }
     }
 
     /// Lets runs into the active segment's file, which is there. The caller has the turn.
-    pub(super) async fn open_for_runs(&self, backend: &B, base_offset: u64) -> Result<()> {
+    pub(super) async fn open_for_bypass(&self, backend: &B, base_offset: u64) -> Result<()> {
         let files = &self.spec.open_files;
         if files.get(self.owner, base_offset, FileKind::Durable).is_some() {
             return Ok(());
@@ -124,25 +125,26 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Bytes of the batches that the journal refers to.
-    pub(crate) fn referred_bytes(&self) -> u64 {
-        self.inner().ahead.bytes()
+    pub(crate) fn referenced_bytes(&self) -> u64 {
+        self.inner().bypass.bytes()
     }
 
     /// The index of the checkpoint that ends all references of now.
-    pub fn last_referred(&self) -> Option<u64> {
-        self.inner().ahead.last_into(|_| true)
+    pub fn last_referenced(&self) -> Option<u64> {
+        self.inner().bypass.last_into(|_| true)
     }
 
     /// A checkpoint of this index is durable: the journal refers to nothing before it any more.
     pub(crate) fn checkpointed(&self, index: u64) {
-        self.inner_mut().ahead.checkpointed(index);
+        self.inner_mut().bypass.checkpointed(index);
     }
 
     /// Notes a reference that recovery has found, before anything is spread.
-    pub(crate) fn restore_reference(&self, index: u64, term: u32, spot: Spot) {
+    pub(crate) fn restore_reference(&self, index: u64, term: u32, location: BatchLocation) {
         // The blocks at its ends may have been written since, and torn.
-        let referred = Referred { index, term: Some(term), spot, written: spot.referred() };
-        self.inner_mut().ahead.refer(referred);
+        let referenced =
+            ReferencedBatch { index, term: Some(term), location, written: location.referenced() };
+        self.inner_mut().bypass.add_reference(referenced);
     }
 
     /// The batch of a reference whose first offset is `from`, or why it is not there.
@@ -155,8 +157,9 @@ impl<B: IoBackend> Segments<B> {
         reference: &Reference,
         from: Offset,
     ) -> Result<std::result::Result<Bytes, SegmentCorruption>> {
-        let (path, blocks) = (self.path(reference.spot.segment, FileKind::Log), reference.spot.referred());
-        let (files, bytes) = (&self.spec.open_files, reference.spot.referred_bytes() as usize);
+        let (path, blocks) =
+            (self.path(reference.location.segment, FileKind::Log), reference.location.referenced());
+        let (files, bytes) = (&self.spec.open_files, reference.location.referenced_bytes() as usize);
         let read = match files.insist(backend, || backend.open(&path, Access::READ)).await {
             Ok(file) => files.insist(backend, || stubborn::read_at(&file, blocks.start, bytes)).await,
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
@@ -172,7 +175,7 @@ impl<B: IoBackend> Segments<B> {
         };
         Ok(Err(SegmentCorruption {
             file: path,
-            position: reference.spot.position,
+            position: reference.location.position,
             from,
             in_index: false,
             what,
@@ -182,21 +185,32 @@ impl<B: IoBackend> Segments<B> {
 
 impl Inner {
     /// Where the large ones of the open batches from an index on will lie; none unless it is sure that all go to this segment.
-    fn foreseen(&self, active: &ActiveSegment, from_index: u64, bytes_min: usize) -> Option<Vec<Referred>> {
+    fn planned_references(
+        &self,
+        active: &ActiveSegment,
+        from_index: u64,
+        bytes_min: usize,
+    ) -> Option<Vec<ReferencedBatch>> {
         let (roll, mut grown, mut next_offset) = (self.roll?, active.clone(), active.end_offset());
-        let mut referred = Vec::new();
-        for batch in self.cache.pending().chain(&self.ahead.open) {
+        let mut referenced = Vec::new();
+        for batch in self.cache.pending().chain(&self.bypass.uncommitted) {
             // Else some lie between them that were open before anybody foresaw.
             if batch.base_offset != next_offset || !self.takes(&grown, batch, roll) {
                 return None;
             }
-            let spot = grown.next_spot(batch);
-            if batch.index >= from_index && batch.bytes.len() >= bytes_min && spot.referred_bytes() > 0 {
-                let written = block_of(spot.position)..block_of(spot.end());
-                referred.push(Referred { index: batch.index, term: Some(batch.term), spot, written });
+            let location = grown.next_location(batch);
+            if batch.index >= from_index && batch.bytes.len() >= bytes_min && location.referenced_bytes() > 0
+            {
+                let written = block_of(location.position)..block_of(location.end());
+                referenced.push(ReferencedBatch {
+                    index: batch.index,
+                    term: Some(batch.term),
+                    location,
+                    written,
+                });
             }
-            (grown.bytes, next_offset) = (spot.end(), batch.last_offset + 1);
+            (grown.bytes, next_offset) = (location.end(), batch.last_offset + 1);
         }
-        Some(referred)
+        Some(referenced)
     }
 }

@@ -3,7 +3,7 @@
 //! lives across a wait.
 
 use super::active::ActiveSegment;
-use super::ahead::Ahead;
+use super::ahead::BypassState;
 use super::cache::Cache;
 use super::files::{FileKind, OpenFiles, path};
 use super::gate::Gate;
@@ -70,7 +70,7 @@ pub struct Segments<B: IoBackend> {
     /// One at a time spreads, syncs, trims or rebuilds.
     pub(super) turn: Gate,
     /// A run is on its way no more.
-    pub(super) landed: Notify,
+    pub(super) bypass_done: Notify,
     /// Records that were missing, on their way into this directory.
     pub(super) staged: RefCell<Option<Rc<Segments<B>>>>,
 }
@@ -97,7 +97,7 @@ pub(super) struct Inner {
     /// Shared with readers, who keep what they saw while spreading goes on.
     pub(super) active: Option<Rc<ActiveSegment>>,
     pub(super) cache: Cache,
-    pub(super) ahead: Ahead,
+    pub(super) bypass: BypassState,
     /// What the spreader went by the last time.
     pub(super) roll: Option<RollLimits>,
     /// Bytes that the active segment's file has reserved; none while nobody looked.
@@ -162,7 +162,7 @@ impl<B: IoBackend> Segments<B> {
             rewrites: BTreeMap::new(),
             active: state.active.clone(),
             cache,
-            ahead: Ahead::default(),
+            bypass: BypassState::default(),
             roll: None,
             allocated: None,
             dirty: Vec::new(),
@@ -177,7 +177,7 @@ impl<B: IoBackend> Segments<B> {
             owner,
             inner: RefCell::new(inner),
             turn: Gate::new(1),
-            landed: Notify::new(),
+            bypass_done: Notify::new(),
             staged: part,
         }
     }
@@ -205,7 +205,7 @@ impl<B: IoBackend> Segments<B> {
         inner.end_offset = batch.last_offset + 1;
         inner.covered = (batch.index, batch.term);
         inner.terms.note(batch.index, batch.term);
-        inner.ahead.committed(batch.index);
+        inner.bypass.committed(batch.index);
         inner.cache.push(batch);
     }
 
@@ -339,7 +339,7 @@ impl<B: IoBackend> Segments<B> {
         }
         let _turn = self.turn.enter(1).await;
         self.inner_mut().retired = true;
-        self.runs_landed().await;
+        self.wait_for_bypass_writes().await;
         self.spec.open_files.forget_owner(self.owner);
     }
 

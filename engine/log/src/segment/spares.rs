@@ -14,10 +14,10 @@ use std::time::Duration;
 /// So long a spare waits, and so long after a segment was begun it is worth keeping one.
 const KEPT_FOR: Duration = Duration::from_secs(20);
 /// Each costs a trim three flushes.
-const SPARES_MAX: usize = 16;
+const RECYCLED_FILES_MAX: usize = 16;
 
 /// A file whose blocks are all written.
-pub(super) struct Spare {
+pub(super) struct RecycledFile {
     path: PathBuf,
     bytes: u64,
     since: Mono,
@@ -25,20 +25,20 @@ pub(super) struct Spare {
 
 /// Those of one shard.
 #[derive(Default)]
-pub(super) struct Spares {
+pub(super) struct RecycledFiles {
     /// Known once what an earlier run left there is listed.
     dir: RefCell<Option<PathBuf>>,
     bytes_max: Cell<u64>,
     wanted_at: Cell<Option<Mono>>,
-    files: RefCell<Vec<Spare>>,
+    files: RefCell<Vec<RecycledFile>>,
 }
 
-impl Spares {
+impl RecycledFiles {
     /// Where a file of this size is welcome.
     fn dir_for(&self, bytes: u64, now: Mono) -> Option<PathBuf> {
-        let kept: u64 = self.files.borrow().iter().map(|spare| spare.bytes).sum();
+        let kept: u64 = self.files.borrow().iter().map(|recycled_file| recycled_file.bytes).sum();
         let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR);
-        let has_room = self.files.borrow().len() < SPARES_MAX && kept + bytes <= self.bytes_max.get();
+        let has_room = self.files.borrow().len() < RECYCLED_FILES_MAX && kept + bytes <= self.bytes_max.get();
         self.dir.borrow().clone().filter(|_| is_wanted && has_room)
     }
 }
@@ -46,27 +46,31 @@ impl Spares {
 impl<B: IoBackend> OpenFiles<B> {
     /// Deletes the spares that are too old or too many, in the background; the first time, what an earlier run left. To be called
     /// every second or so, by one task.
-    pub(crate) async fn tend_spares(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
-        let (spares, mut doomed) = (&self.spares, Vec::new());
-        if spares.dir.borrow().is_none() {
+    pub(crate) async fn expire_recycled_files(self: &Rc<Self>, backend: &B, dir: PathBuf, bytes_max: u64) {
+        let (recycled, mut doomed) = (&self.recycled, Vec::new());
+        if recycled.dir.borrow().is_none() {
             let Ok(left) = list(backend, self, &dir).await else { return };
             doomed = left;
-            spares.dir.replace(Some(dir));
+            recycled.dir.replace(Some(dir));
         }
-        spares.bytes_max.set(bytes_max);
-        let is_over = |spare: &mut Spare| bytes_max == 0 || backend.now().since(spare.since) >= KEPT_FOR;
-        doomed.extend(spares.files.borrow_mut().extract_if(.., is_over).map(|spare| spare.path));
+        recycled.bytes_max.set(bytes_max);
+        let is_over = |recycled_file: &mut RecycledFile| {
+            bytes_max == 0 || backend.now().since(recycled_file.since) >= KEPT_FOR
+        };
+        doomed.extend(
+            recycled.files.borrow_mut().extract_if(.., is_over).map(|recycled_file| recycled_file.path),
+        );
         if !doomed.is_empty() {
             let (backend, files) = (backend.clone(), self.clone());
             drop(backend.clone().spawn(async move {
                 for path in doomed {
-                    files.discard_spare(&backend, &path).await;
+                    files.discard_recycled_file(&backend, &path).await;
                 }
             }));
         }
     }
 
-    async fn discard_spare(&self, backend: &B, path: &Path) {
+    async fn discard_recycled_file(&self, backend: &B, path: &Path) {
         if let Err(error) = remove_file(backend, self, path).await {
             tracing::warn!(%error, "left-over files stay until the next start");
         }
@@ -75,9 +79,9 @@ impl<B: IoBackend> OpenFiles<B> {
 
 impl<B: IoBackend> Segments<B> {
     /// Makes a spare of a trimmed segment's file, if one is welcome. The caller has the turn: nobody else is deleting it.
-    pub(super) async fn keep_as_spare(&self, backend: &B, base_offset: u64, bytes: u64) {
+    pub(super) async fn recycle_file(&self, backend: &B, base_offset: u64, bytes: u64) {
         let files = &self.spec.open_files;
-        let Some(dir) = files.spares.dir_for(bytes, backend.now()) else { return };
+        let Some(dir) = files.recycled.dir_for(bytes, backend.now()) else { return };
         let (from, path) =
             (self.path(base_offset, FileKind::Log), dir.join(format!("{:016x}", backend.entropy())));
         let is_complete = matches!(backend.path_kind(&from).await, Ok(PathKind::File(size)) if size == bytes);
@@ -90,26 +94,30 @@ impl<B: IoBackend> Segments<B> {
         // Were its old name back after a crash, the next start would delete what it holds by then.
         for changed in [&self.spec.dir, &dir].into_iter().map(PathBuf::as_path).chain(dir.parent()) {
             if files.sync_dir(backend, changed).await.is_err() {
-                return files.discard_spare(backend, &path).await;
+                return files.discard_recycled_file(backend, &path).await;
             }
         }
-        files.spares.files.borrow_mut().push(Spare { path, bytes, since: backend.now() });
+        files.recycled.files.borrow_mut().push(RecycledFile { path, bytes, since: backend.now() });
     }
 
     /// Gives a new segment's name to a spare of about the size of the segment before, where runs are long. The caller has the turn.
-    pub(super) async fn use_spare(&self, backend: &B, base_offset: u64) {
+    pub(super) async fn reuse_recycled_file(&self, backend: &B, base_offset: u64) {
         let (before, files) = (self.inner().sealed.last().map(|last| last.bytes), &self.spec.open_files);
-        let is_free = self.inner().ahead.kept_bytes(base_offset).is_none();
-        let Some(before) = before.filter(|_| is_free && self.inner().ahead.is_wanted) else { return };
-        files.spares.wanted_at.set(Some(backend.now()));
-        let fits = |spare: &mut Spare| (before / 2..=before + before / 4).contains(&spare.bytes);
-        let Some(spare) = files.spares.files.borrow_mut().extract_if(.., fits).next() else { return };
-        match backend.rename(&spare.path, &self.path(base_offset, FileKind::Log)).await {
+        let is_free = self.inner().bypass.kept_bytes(base_offset).is_none();
+        let Some(before) = before.filter(|_| is_free && self.inner().bypass.is_wanted) else { return };
+        files.recycled.wanted_at.set(Some(backend.now()));
+        let fits = |recycled_file: &mut RecycledFile| {
+            (before / 2..=before + before / 4).contains(&recycled_file.bytes)
+        };
+        let Some(recycled_file) = files.recycled.files.borrow_mut().extract_if(.., fits).next() else {
+            return;
+        };
+        match backend.rename(&recycled_file.path, &self.path(base_offset, FileKind::Log)).await {
             Ok(()) => {
-                spare.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
+                recycled_file.path.parent().into_iter().for_each(|dir| self.note_dirty_dir(dir));
                 tracing::debug!(base_offset, "the file of an expired segment is used again");
             }
-            Err(_) => files.spares.files.borrow_mut().push(spare),
+            Err(_) => files.recycled.files.borrow_mut().push(recycled_file),
         }
     }
 }

@@ -117,7 +117,7 @@ impl<H: IoBackend> Segments<H> {
             if !fits || !inner.takes(&next, batch, roll) {
                 break;
             }
-            written.extend(inner.ahead.written(batch, next.next_spot(batch)));
+            written.extend(inner.bypass.written(batch, next.next_location(batch)));
             next.place(batch);
             (batches, bytes) = (batches + 1, bytes + batch.bytes.len());
             stream.push(batch.bytes.clone());
@@ -160,8 +160,8 @@ impl<H: IoBackend> Segments<H> {
             }
         };
         self.allocate(backend, &file, base_offset, next.flushed_bytes, roll.segment_bytes).await?;
-        if std::mem::take(&mut self.inner_mut().ahead.is_wanted) {
-            self.prepare_for_runs(backend, &file, &next, roll).await?;
+        if std::mem::take(&mut self.inner_mut().bypass.is_wanted) {
+            self.prepare_for_bypass(backend, &file, &next, roll).await?;
         }
         // The index goes first: when it does not fit on the disk, no block of data was written in vain.
         if let Some(write) = next.take_index_blocks(self.spec.seed) {
@@ -190,19 +190,19 @@ impl<H: IoBackend> Segments<H> {
     }
 
     /// Reserves room in front of the active segment's end, about as much as the partition has and is about to get, and lets runs in.
-    async fn prepare_for_runs(
+    async fn prepare_for_bypass(
         &self,
         backend: &H,
         file: &H::File,
         active: &ActiveSegment,
         roll: RollLimits,
     ) -> Result<()> {
-        let open: u64 = self.inner().ahead.open.iter().map(|batch| batch.bytes.len() as u64).sum();
+        let open: u64 = self.inner().bypass.uncommitted.iter().map(|batch| batch.bytes.len() as u64).sum();
         let lead = (self.stored_bytes() + 2 * open).min(ALLOCATE_BYTES_MAX);
         let end = (active.flushed_bytes + lead).min(roll.segment_bytes).next_multiple_of(CHUNK_BYTES as u64);
         match self.allocate(backend, file, active.base_offset, end, roll.segment_bytes).await {
             Err(error) if error.code != Code::DiskFull => Err(error),
-            _ => self.open_for_runs(backend, active.base_offset).await,
+            _ => self.open_for_bypass(backend, active.base_offset).await,
         }
     }
 
@@ -234,7 +234,7 @@ impl<H: IoBackend> Segments<H> {
         let base_offset = active.base_offset;
         // A run may share its first block with the segment's end.
         self.inner_mut().closed = Some(base_offset);
-        self.runs_landed().await;
+        self.wait_for_bypass_writes().await;
         self.spec.open_files.close(self.owner, base_offset, FileKind::Durable);
         let seal = ActiveSegment::clone(&active).seal(self.spec.seed);
         let file = match self.writer(backend, base_offset, active.flushed_bytes).await? {
@@ -260,7 +260,7 @@ impl<H: IoBackend> Segments<H> {
             self.write(&file, buf, seal.position, base_offset, FileKind::Log).await?;
             done.bytes += block.len() as u64;
         }
-        let kept = self.inner().ahead.kept_bytes(base_offset).unwrap_or(0);
+        let kept = self.inner().bypass.kept_bytes(base_offset).unwrap_or(0);
         self.cut(backend, &file, base_offset, FileKind::Log, seal.segment.file_bytes().max(kept)).await?;
         done.sealed += 1;
         let inner = &mut *self.inner_mut();
@@ -318,7 +318,7 @@ impl<H: IoBackend> Segments<H> {
         self.make_dir(backend).await?;
         // Not in the place of a file that was begun: it may be open for runs.
         if kind == FileKind::Log && self.inner().allocated.is_none() {
-            self.use_spare(backend, base_offset).await;
+            self.reuse_recycled_file(backend, base_offset).await;
         }
         let path = self.path(base_offset, kind);
         let opened = match self.open(backend, &path, Access::WRITE).await {
@@ -433,7 +433,7 @@ impl Inner {
     pub(super) fn takes(&self, active: &ActiveSegment, batch: &BatchRef, roll: RollLimits) -> bool {
         let is_between = |cut: &u64| active.base_offset < *cut && *cut <= batch.base_offset;
         let is_barred =
-            || self.cuts.iter().any(is_between) || self.ahead.is_taken(batch, active.next_spot(batch));
+            || self.cuts.iter().any(is_between) || self.bypass.is_taken(batch, active.next_location(batch));
         active.takes(batch, roll.segment_bytes, roll.segment_ms) && (active.batches == 0 || !is_barred())
     }
 }

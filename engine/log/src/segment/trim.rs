@@ -30,7 +30,7 @@ impl<B: IoBackend> Segments<B> {
             for (base_offset, bytes) in
                 doomed.iter().filter_map(|one| Some((one.base_offset, one.sealed_bytes?)))
             {
-                self.keep_as_spare(backend, base_offset, bytes).await;
+                self.recycle_file(backend, base_offset, bytes).await;
             }
             doomed
         };
@@ -45,12 +45,12 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// The index of the checkpoint behind which all files can go that were spared.
-    pub(crate) fn last_spared(&self) -> Option<u64> {
+    pub(crate) fn deferred_delete_index(&self) -> Option<u64> {
         let inner = self.inner();
-        let (ahead, spared) = (&inner.ahead, &inner.ahead.spared);
-        let waits = !spared.is_empty() && !inner.retired;
+        let (ahead, deferred) = (&inner.bypass, &inner.bypass.deferred_deletes);
+        let waits = !deferred.is_empty() && !inner.retired;
         waits.then(|| {
-            ahead.last_into(|segment| spared.iter().any(|one| one.base_offset == segment)).unwrap_or(0)
+            ahead.last_into(|segment| deferred.iter().any(|one| one.base_offset == segment)).unwrap_or(0)
         })
     }
 }
@@ -62,11 +62,11 @@ impl Inner {
         // They come first among the forgotten.
         let mut sizes = passed.map(SealedSegment::file_bytes).collect::<Vec<_>>().into_iter();
         let forgotten = self.forget_below(log_start).into_iter();
-        let mut all = std::mem::take(&mut self.ahead.spared);
+        let mut all = std::mem::take(&mut self.bypass.deferred_deletes);
         all.extend(forgotten.map(|base_offset| Trimmed { base_offset, sealed_bytes: sizes.next() }));
         let doomed;
-        (doomed, self.ahead.spared) =
-            all.into_iter().partition(|one| self.ahead.kept_bytes(one.base_offset).is_none());
+        (doomed, self.bypass.deferred_deletes) =
+            all.into_iter().partition(|one| self.bypass.kept_bytes(one.base_offset).is_none());
         doomed
     }
 

@@ -83,16 +83,16 @@ impl<B: IoBackend> ShardLog<B> {
         let ready = InFlight::Ready { raft_group, number, indexes: indexes(write) };
         let append =
             Append { is_lazy: !write.must_sync, ..Append::new(frames::of_write(raft_group, write), ready) };
-        match self.plan_run(log, write) {
-            Some(run) => self.begin_run(run, append),
+        match self.plan_bypass(log, write) {
+            Some(run) => self.begin_bypass(run, append),
             None => self.append(append),
         }
     }
 
     /// Queues an append behind all others of its group.
     pub(super) fn append(&self, append: Append) {
-        if self.once.holds(append.what.raft_group()) {
-            self.once.hold(append, false);
+        if self.bypass.holds(append.what.raft_group()) {
+            self.bypass.hold(append, false);
         } else {
             self.queue(append);
         }
@@ -106,7 +106,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Waits until all that is queued now is durable, or the log closes.
     pub async fn written(&self) {
-        self.released().await;
+        self.wait_released().await;
         let last = self.in_flight.borrow().back().map(|(ticket, _)| *ticket);
         while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
             && !self.closing.get()

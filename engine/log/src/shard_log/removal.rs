@@ -15,7 +15,7 @@ impl<B: IoBackend> ShardLog<B> {
             log.remove();
             // Another replica of the group must not hear that these are durable.
             self.in_flight.borrow_mut().retain(|(_, what)| what.raft_group() != raft_group);
-            self.once.forget(raft_group);
+            self.bypass.forget(raft_group);
             self.room.notify_all();
             let cached = log.segments().map_or(0, Segments::cached_bytes);
             tracing::debug!(group = raft_group.0, cached, "group forgotten");

@@ -132,8 +132,10 @@ impl<B: IoBackend> ShardLog<B> {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");
         }
         let spare_bytes = if short || self.is_full() { 0 } else { limits.spare_bytes_max };
-        if self.once.is_on.get() {
-            self.open_files.tend_spares(&self.backend, self.spec.dir.join("spare"), spare_bytes).await;
+        if self.bypass.is_enabled.get() {
+            self.open_files
+                .expire_recycled_files(&self.backend, self.spec.dir.join("spare"), spare_bytes)
+                .await;
         }
         Ok(free)
     }

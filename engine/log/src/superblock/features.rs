@@ -30,7 +30,7 @@ pub enum Feature {
     /// Nodes that join and leave, and replicas that move. Finalized like queues.
     Moves = 128,
     /// Long runs of batches that lie in their segments alone. Each directory's own matter: nothing of it is on a wire.
-    WriteOnce = 256,
+    JournalBypass = 256,
     /// The topic setting `compression.validation.enable`. Finalized like queues.
     CompressionValidation = 512,
     /// Settings of consumer groups. Finalized like queues.
@@ -41,11 +41,11 @@ pub enum Feature {
 pub const FEATURES_OF_MEMBERS: u64 = Feature::LargeBatches as u64
     | Feature::SettingsAsText as u64
     | Feature::Cluster as u64
-    | Feature::WriteOnce as u64;
+    | Feature::JournalBypass as u64;
 
 /// The cluster features of release 0.1.0. Once all are finalized, no node can go back to a release without
 /// [`Feature::WriteOnce`], so every directory turns that on too.
-pub const FEATURES_BEFORE_WRITE_ONCE: u64 = Feature::Queues as u64
+pub const FEATURES_BEFORE_JOURNAL_BYPASS: u64 = Feature::Queues as u64
     | Feature::ShareGroups as u64
     | Feature::Delays as u64
     | Feature::RenewedReplicas as u64
@@ -53,7 +53,7 @@ pub const FEATURES_BEFORE_WRITE_ONCE: u64 = Feature::Queues as u64
 
 /// Feature bits that this build knows.
 pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
-    | FEATURES_BEFORE_WRITE_ONCE
+    | FEATURES_BEFORE_JOURNAL_BYPASS
     | Feature::CompressionValidation as u64
     | Feature::GroupSettings as u64;
 
@@ -87,7 +87,7 @@ impl Feature {
             Feature::Delays => "delays of queues",
             Feature::RenewedReplicas => "renewed replicas",
             Feature::Moves => "moves",
-            Feature::WriteOnce => "writing once",
+            Feature::JournalBypass => "writing once",
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
         }
@@ -169,8 +169,8 @@ impl<B: IoBackend> ShardLog<B> {
         let dir = self.spec.dir.parent().expect("a shard lies in a node's directory");
         Superblock::take_on(&self.backend, dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
-        if feature == Feature::WriteOnce {
-            self.write_once();
+        if feature == Feature::JournalBypass {
+            self.enable_bypass();
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ pub const DESCRIPTORS_OF_SHARD: u64 = 32;
 pub const DESCRIPTORS_PART_MIN: u64 = 16;
 
 /// What a shard has on its way to the device of runs that are written once: the journal's writes queue behind them.
-pub const RUN_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
+pub const BYPASS_BYTES_IN_FLIGHT_MAX: usize = 4 << 20;
 
 /// The limits of one node's process; they may differ between nodes and between starts.
 #[derive(Clone, Debug, PartialEq, Eq)]

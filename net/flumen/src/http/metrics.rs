@@ -288,7 +288,7 @@ fn of_shards(cores: &[CoreReport]) -> Vec<Family> {
             Value::Counter(shard.log.segment_flush_bytes)
         }),
         each("written_once", bytes(), "Bytes written to segments and not to the journal", |shard| {
-            Value::Counter(shard.log.written_once_bytes)
+            Value::Counter(shard.log.bypass_bytes)
         }),
         each("segments_sealed", None, "Segments that were closed", |shard| {
             Value::Counter(shard.log.segments_rolled)

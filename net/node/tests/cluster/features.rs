@@ -8,7 +8,7 @@ use flumen_cores::{CONTROLLER, ChangeMetadata, Router};
 use flumen_engine::metadata::Command;
 use flumen_io::IoBackend;
 use flumen_io::mem::{MemBackend, MemProcess};
-use flumen_log::superblock::{FEATURES_BEFORE_WRITE_ONCE, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
+use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
 use flumen_peers::{Audience, Door, Identity, Links, Member, Roster, introduce, recognize};
@@ -89,7 +89,7 @@ impl Nodes {
     /// Forms a cluster whose third node only greets the others, as release 0.1.0. Returns that node's process.
     pub async fn form_with_older_release(&self) -> MemProcess {
         (0..2).for_each(|node| self.start(node));
-        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_WRITE_ONCE;
+        let features_known = FEATURES_OF_MEMBERS | FEATURES_BEFORE_JOURNAL_BYPASS;
         let directory = flumen_model::TopicId::from_random(7).0;
         let old = Identity { node: Some(NodeId(3)), directory, ..stranger(features_known) };
         let address = self.machine(2).address(PEERS);
@@ -147,7 +147,7 @@ fn a_cluster_formed_with_a_node_of_an_older_release_starts_without_features() {
 fn a_new_cluster_of_fewer_than_three_nodes_still_admits_release_0_1_0() {
     each_unstarted(1, |nodes| async move {
         nodes.grow_to(2).await;
-        assert_eq!(nodes.identity_of(0).await.features_needed, FEATURES_BEFORE_WRITE_ONCE);
+        assert_eq!(nodes.identity_of(0).await.features_needed, FEATURES_BEFORE_JOURNAL_BYPASS);
     });
 }
 

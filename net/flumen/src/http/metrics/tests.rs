@@ -50,7 +50,7 @@ fn shard(number: u16) -> ShardReport {
         },
         log: LogStats {
             segment_flush_bytes: 11,
-            written_once_bytes: 7,
+            bypass_bytes: 7,
             checkpoints: 12,
             files_freed: 13,
             cached_bytes: 14,

@@ -66,9 +66,9 @@ fn a_reference_is_never_durable_before_the_name_of_its_file() {
         life(&world, seed, |backend| async move {
             let rig = Rig::warm(&backend, birth()).await;
             rig.produce(1, 2..PER_SEGMENT + 1).await;
-            let before = rig.written_once();
+            let before = rig.bypassed();
             rig.produce(1, PER_SEGMENT + 1..PER_SEGMENT + 2).await;
-            assert!(rig.written_once() > before && is_there(&backend.world(), PER_SEGMENT));
+            assert!(rig.bypassed() > before && is_there(&backend.world(), PER_SEGMENT));
         });
         comes_back(&world, 0, &bytes_of(1, 0..PER_SEGMENT + 2));
     }
@@ -81,7 +81,7 @@ fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..6).await;
         rig.checkpoint().await;
-        assert!(rig.written_once() > 4 * 24_000);
+        assert!(rig.bypassed() > 4 * 24_000);
     });
     life(&world, 2, |backend| async move {
         let rig = Rig::again(&backend).await;
@@ -146,7 +146,7 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
         let write = Write { point: Some(point), must_sync: true, ..Write::default() };
         rig.shard.install(&rig.log, 99, &write, image, &Quiet).await.expect("space");
         rig.shard.written().await;
-        assert_eq!(rig.segments().referred_bytes(), 0);
+        assert_eq!(rig.segments().referenced_bytes(), 0);
         rig.produce(3, 40..44).await;
     });
     comes_back(&world, 40, &bytes_of(3, 40..44));
@@ -162,12 +162,12 @@ fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
     let world = MemWorld::new();
     life(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
-        let before = rig.written_once();
+        let before = rig.bypassed();
         // As on a filesystem whose reservations promise nothing.
         backend.world().cut(file_of(0), 14 * 4096).expect("there");
         backend.world().set_free_space(Some(0));
         rig.append(1, 2..4).await;
-        assert_eq!((rig.written_once(), rig.failure.get()), (before, None));
+        assert_eq!((rig.bypassed(), rig.failure.get()), (before, None));
         backend.world().set_free_space(None);
         rig.commit((2..4).map(|offset| large(1, offset))).await;
         assert!(rig.read(0..4).await == bytes_of(1, 0..4));

@@ -70,7 +70,7 @@ impl Rig {
     /// A new directory, with batches 0 and 1: only the first had to go through the journal.
     async fn warm(backend: &MemBackend, start: Point) -> Rig {
         formatted(backend).await;
-        Superblock::take_on(backend, DATA.as_ref(), Feature::WriteOnce).await.expect("space");
+        Superblock::take_on(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
         let rig = Rig::of(backend, spec(), Some(start)).await;
         rig.produce(1, 0..2).await;
         rig
@@ -152,8 +152,8 @@ impl Rig {
         self.shard.written().await;
     }
 
-    fn written_once(&self) -> u64 {
-        self.shard.stats().written_once_bytes
+    fn bypassed(&self) -> u64 {
+        self.shard.stats().bypass_bytes
     }
 
     /// Commits what is open, and reads all from an offset on, from disk.
@@ -204,15 +204,15 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
             formatted(&backend).await;
             let rig = Rig::of(&backend, spec(), Some(birth())).await;
             if is_on {
-                rig.shard.take_on(Feature::WriteOnce).await.expect("space");
+                rig.shard.take_on(Feature::JournalBypass).await.expect("space");
             }
             rig.produce(1, 0..2 * PER_SEGMENT + 1).await;
             let written = rig.shard.journal().stats().bytes + rig.shard.stats().segment_flush_bytes;
             let bytes = (2 * PER_SEGMENT + 1) * VALUE_BYTES as u64;
             match is_on {
-                true => assert!(written < bytes * 3 / 2 && rig.written_once() > bytes * 3 / 4, "{written}"),
+                true => assert!(written < bytes * 3 / 2 && rig.bypassed() > bytes * 3 / 4, "{written}"),
                 false => {
-                    assert!(written > bytes && rig.written_once() == 0, "an old directory has no references")
+                    assert!(written > bytes && rig.bypassed() == 0, "an old directory has no references")
                 }
             }
         });
@@ -235,7 +235,7 @@ fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_the
             *rig.ear.0.borrow().iter().map(|(_, number)| *number).skip(2).collect::<Vec<_>>(),
             numbers
         );
-        assert!(rig.written_once() > 6 * 24_000, "all seven: {}", rig.written_once());
+        assert!(rig.bypassed() > 6 * 24_000, "all seven: {}", rig.bypassed());
         rig.commit((2..12).map(entry)).await;
         assert!(rig.read(2..12).await == (2..12).flat_map(|offset| entry(offset).data).collect::<Vec<_>>());
     });
@@ -273,12 +273,12 @@ fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once
         let spec = super::histories::small_files;
         formatted_as(&backend, &spec()).await;
         let rig = Rig::of(&backend, spec(), Some(birth())).await;
-        rig.shard.take_on(Feature::WriteOnce).await.expect("space");
+        rig.shard.take_on(Feature::JournalBypass).await.expect("space");
         for offset in 0..rig.shard.journal_bytes() / VALUE_BYTES as u64 {
             rig.produce(1, offset..offset + 1).await;
-            assert!(rig.segments().referred_bytes() < rig.shard.journal_bytes() / 3, "at {offset}");
+            assert!(rig.segments().referenced_bytes() < rig.shard.journal_bytes() / 3, "at {offset}");
         }
-        assert!(rig.written_once() > rig.shard.journal_bytes() / 2);
+        assert!(rig.bypassed() > rig.shard.journal_bytes() / 2);
     });
 }
 
