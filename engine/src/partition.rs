@@ -5,12 +5,12 @@ mod load;
 mod offset_gap;
 mod reading;
 mod replica;
-mod sharing;
+mod share_groups;
 mod times;
 mod waiting;
 
 pub use reading::TailRead;
-pub(crate) use sharing::{Machine, no_share};
+pub(crate) use share_groups::{PartitionState, unknown_share_group};
 
 use crate::ack::{Ack, Acks, Appended, Watcher};
 use crate::metadata::Replicas;
@@ -29,7 +29,7 @@ use flumen_model::{
 };
 use flumen_replication::{Driver, Entry, EntryKind, Index, Refused, ReplicaId, Term};
 use load::Load;
-use sharing::Sharing;
+use share_groups::ShareState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -70,9 +70,9 @@ pub struct Partition<B: IoBackend> {
     /// `None` while acked data is missing: then it neither leads nor votes.
     pub(crate) driver: RefCell<Option<Driver>>,
     pub(crate) producers: RefCell<Producers>,
-    sharing: Sharing,
+    sharing: ShareState,
     /// Another replica's state, to be taken over.
-    prepared: RefCell<Option<Machine>>,
+    prepared: RefCell<Option<PartitionState>>,
     settings: RefCell<Rc<TopicSettings>>,
     /// The offset of the next batch proposed; runs ahead of the high watermark by what is in flight.
     next_offset: Cell<Offset>,
@@ -106,7 +106,7 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn new(
         log: Rc<RaftGroupLog<B>>,
         driver: Option<Driver>,
-        machine: Machine,
+        machine: PartitionState,
         settings: Rc<TopicSettings>,
     ) -> Partition<B> {
         let (topic, number) = (log.state().topic, log.state().partition);
@@ -119,7 +119,7 @@ impl<B: IoBackend> Partition<B> {
             number,
             driver: RefCell::new(driver),
             producers: RefCell::new(machine.producers),
-            sharing: Sharing::new(machine.shares),
+            sharing: ShareState::new(machine.shares),
             prepared: RefCell::new(None),
             settings: RefCell::new(settings),
             next_offset,

@@ -1,6 +1,7 @@
 //! One shard at work: its partitions, its log and, on shard 0, the control groups. Appends come in, Readys go to
 //! the journal, durable Readys come back as commits and acks. It never waits on the way from a batch to its ack.
 
+mod acquire;
 mod backfill;
 mod boot;
 mod clock;
@@ -11,7 +12,6 @@ mod hand_over;
 mod housekeeping;
 mod install;
 mod large;
-mod lend;
 mod members;
 mod min_insync;
 mod packed;
@@ -28,10 +28,10 @@ mod standing;
 mod survey;
 mod watch;
 
+pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
 use install::CatchUpState;
-pub use lend::{Appetite, Taken};
 use members::Way;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};

@@ -43,7 +43,7 @@ pub(crate) struct Connection<B: IoBackend> {
     /// What it was told of leaders, once it has asked.
     pub(crate) followed: RefCell<Option<Vec<Followed>>>,
     /// Queues of which somebody has records over this connection, whose number is no other's.
-    pub(crate) lent_from: RefCell<BTreeSet<RaftGroupId>>,
+    pub(crate) acquired_from: RefCell<BTreeSet<RaftGroupId>>,
     pub(crate) line: u64,
     /// Whether it has said that it reads under a name.
     pub(crate) is_reader: Cell<bool>,
@@ -90,7 +90,7 @@ impl<B: IoBackend> Connection<B> {
             outgoing: RefCell::default(),
             subscriptions: RefCell::default(),
             followed: RefCell::default(),
-            lent_from: RefCell::default(),
+            acquired_from: RefCell::default(),
             line,
             is_reader: Cell::new(false),
             copied: Cell::new(Some(Default::default())),

@@ -138,11 +138,11 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Take(mut request) => {
                 let bytes_max = (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX);
-                let take = async |waited_ms| {
+                let acquire = async |waited_ms| {
                     request.wait_ms = request.wait_ms.saturating_sub(waited_ms);
-                    self.take(correlation, request).await
+                    self.acquire(correlation, request).await
                 };
-                self.read_in_turn(slot, bytes_max, take).await
+                self.read_in_turn(slot, bytes_max, acquire).await
             }
             // Boxed, so that the thousands of reads that may wait for their turn are small.
             other => Box::pin(self.answer_other(slot, correlation, other)).await,

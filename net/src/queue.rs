@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::elsewhere::Place;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{CountQueues, LeaveQueue, QueueStanding, SettleLent, TakenRecords};
+use flumen_cores::{AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
 use flumen_engine::shares::{Holder, Member, Verdict as Meant};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -17,15 +17,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The longest wait of a worker.
-const TAKE_WAIT_MS_MAX: u32 = 60_000;
+const ACQUIRE_WAIT_MS_MAX: u32 = 60_000;
 /// While others lead partitions of the same request, those here are waited for no longer: they have their turn with the next.
-const TURN: Duration = Duration::from_millis(500);
+const SHARED_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Partitions that one request may name.
 const QUEUES_MAX: usize = 10_000;
 
 impl<B: IoBackend> Connection<B> {
     /// Lends records to a worker, which loses them with this connection.
-    pub(crate) async fn take(self: &Rc<Self>, correlation: u32, request: TakeRequest) -> Result<Vec<Bytes>> {
+    pub(crate) async fn acquire(
+        self: &Rc<Self>,
+        correlation: u32,
+        request: TakeRequest,
+    ) -> Result<Vec<Bytes>> {
         check_count(request.groups.len())?;
         let mut raft_groups = request.groups;
         let first = *raft_groups
@@ -37,17 +41,17 @@ impl<B: IoBackend> Connection<B> {
         raft_groups.retain(|raft_group| named.insert(*raft_group));
         let asked = raft_groups.len();
         raft_groups.retain(|raft_group| self.elsewhere(*raft_group).unwrap_or(Ok(here)) == Ok(place));
-        let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(TAKE_WAIT_MS_MAX)));
+        let mut wait = Duration::from_millis(u64::from(request.wait_ms.min(ACQUIRE_WAIT_MS_MAX)));
         if raft_groups.len() < asked {
-            wait = wait.min(TURN);
+            wait = wait.min(SHARED_WAIT_MAX);
         }
         let holder = Holder { member: Member(request.worker), line: self.line };
         let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
-        let taken =
-            self.router.take_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
-        let TakenRecords { raft_group, lent, records } = taken.unwrap_or_else(|| Err(gone()))?;
-        if !lent.is_empty() {
-            self.lent_from.borrow_mut().insert(raft_group);
+        let result =
+            self.router.acquire_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
+        let AcquiredRecords { raft_group, acquired, records } = result.unwrap_or_else(|| Err(gone()))?;
+        if !acquired.is_empty() {
+            self.acquired_from.borrow_mut().insert(raft_group);
         }
         if self.is_closed() {
             self.release_workers();
@@ -56,18 +60,25 @@ impl<B: IoBackend> Connection<B> {
         // More than one batch comes only while all of them fit.
         if let Err(error) = frame::carried(&records) {
             // No worker of this protocol can have it: it must not come first again and again.
-            let unseen = lent.iter().map(|lent| (lent.first, lent.end, Meant::Release(None))).collect();
+            let unseen = acquired
+                .iter()
+                .map(|acquired| (acquired.first, acquired.end, Meant::Release(None)))
+                .collect();
             let settle = SettleLent { raft_group, member: holder.member, spoken: unseen };
             let _ = self.ask_leader(raft_group, settle).await;
             return Err(error);
         }
-        let lent: Vec<_> = lent
+        let acquired: Vec<_> = acquired
             .into_iter()
-            .map(|lent| LentRecords { first: lent.first, end: lent.end, deliveries: lent.deliveries })
+            .map(|acquired| LentRecords {
+                first: acquired.first,
+                end: acquired.end,
+                deliveries: acquired.deliveries,
+            })
             .collect();
         let mut out = BytesMut::new();
         let bytes = records.iter().map(Bytes::len).sum();
-        encode_take_reply_header(correlation, raft_group, &lent, bytes, &mut out);
+        encode_take_reply_header(correlation, raft_group, &acquired, bytes, &mut out);
         Ok(std::iter::once(out.freeze()).chain(records).collect())
     }
 
@@ -81,13 +92,13 @@ impl<B: IoBackend> Connection<B> {
 
     /// Gives back what workers of this connection have: it is gone.
     pub(crate) fn release_workers(self: &Rc<Self>) {
-        let lent_from = self.lent_from.take();
-        if lent_from.is_empty() {
+        let acquired_from = self.acquired_from.take();
+        if acquired_from.is_empty() {
             return;
         }
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
-            for raft_group in lent_from {
+            for raft_group in acquired_from {
                 // If it does not get through, their time is over soon.
                 let _ = this.ask_leader(raft_group, LeaveQueue { raft_group, line: this.line }).await;
             }
@@ -160,7 +171,7 @@ fn description(raft_group: RaftGroupId, found: Option<&Result<QueueStanding>>) -
         group: raft_group,
         error,
         ready: counts.ready,
-        lent: counts.lent,
+        lent: counts.acquired,
         waiting: counts.waiting,
         dead: counts.dead,
         first,

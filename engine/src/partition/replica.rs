@@ -1,7 +1,7 @@
 //! A partition as one replica of its group: what committed entries and changes of leadership mean for it, and for who waits there.
 
 use super::waiting::lost_leadership;
-use super::{Machine, Partition};
+use super::{Partition, PartitionState};
 use crate::raft_replica::{RaftReplica, Role, is_alone};
 use crate::recent::Recent;
 use bytes::Bytes;
@@ -109,7 +109,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
             self.recent.borrow_mut().push(entry);
         }
         if entry.kind == EntryKind::Command {
-            self.note_shares(entry);
+            self.apply_share_command(entry);
         }
         self.waiting.committed(entry, || self.wants_more_than_majority());
     }
@@ -120,7 +120,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         if before.term() != role.term() {
             self.stuck.set(false);
             self.in_flight_bytes.set(0);
-            self.sharing.forget_lent();
+            self.sharing.drop_acquisitions();
             self.waiting.refuse(&lost_leadership());
         }
         // A leader that begins to serve goes on behind what those before it have left; from then on the log follows it.
@@ -150,7 +150,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
     }
 
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()> {
-        *self.prepared.borrow_mut() = Some(Machine::restore(machine, limits.producers_per_partition_max)?);
+        *self.prepared.borrow_mut() =
+            Some(PartitionState::restore(machine, limits.producers_per_partition_max)?);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::figures::Figures;
 use crate::leadership::News;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::offsets::Offsets;
-use crate::partition::{Machine, Partition, log_start_of, sequence_of};
+use crate::partition::{Partition, PartitionState, log_start_of, sequence_of};
 use crate::state_machine::ReplicatedStateMachine;
 use crate::table::RaftGroupTable;
 use bytes::BytesMut;
@@ -55,7 +55,7 @@ pub fn batch_bytes_max(journal_file_bytes: u64) -> usize {
 pub(crate) struct Machines {
     pub(crate) metadata: Metadata,
     pub(crate) offsets: Offsets,
-    pub(crate) partitions: BTreeMap<RaftGroupId, Machine>,
+    pub(crate) partitions: BTreeMap<RaftGroupId, PartitionState>,
     producers_max: usize,
 }
 
@@ -91,7 +91,8 @@ impl Replay for Machines {
             }
             _ if raft_group.is_state() => {}
             _ => {
-                self.partitions.insert(raft_group, Machine::restore(&state.machine, self.producers_max)?);
+                self.partitions
+                    .insert(raft_group, PartitionState::restore(&state.machine, self.producers_max)?);
             }
         }
         Ok(())
@@ -242,7 +243,7 @@ impl<B: IoBackend> Shard<B> {
     fn adopt(&self, raft_group: RecoveredRaftGroup<B>, machines: &mut Machines) {
         let id = raft_group.log.raft_group();
         let machine = machines.partitions.remove(&id);
-        let machine = machine.unwrap_or_else(|| Machine::new(self.limits.producers_per_partition_max));
+        let machine = machine.unwrap_or_else(|| PartitionState::new(self.limits.producers_per_partition_max));
         let replica = raft_group.log.state().replica;
         let entries =
             raft_group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();

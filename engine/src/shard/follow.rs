@@ -4,7 +4,7 @@
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::leadership::Leadership;
 use crate::metadata::{MetadataView, Replicas, Topic};
-use crate::partition::{Machine, Partition};
+use crate::partition::{Partition, PartitionState};
 use crate::raft_replica::is_alone;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -231,7 +231,7 @@ impl<B: IoBackend> Shard<B> {
                 (self.log.create_lost_raft_group(raft_group, topic, number, replica, start, lost), None)
             }
         };
-        let machine = Machine::new(self.limits.producers_per_partition_max);
+        let machine = PartitionState::new(self.limits.producers_per_partition_max);
         let partition = Rc::new(Partition::new(log, driver, machine, birth.settings.clone()));
         partition.set_replicas(birth.replicas.clone());
         self.partitions.borrow_mut().insert(birth.raft_group, partition.clone());

@@ -80,10 +80,10 @@ impl<B: IoBackend> Shard<B> {
         ended: Option<u64>,
     ) -> Result<Option<Taker<Result<()>>>> {
         let now = self.delivery_time();
-        let fates =
-            partition.with_lending(share, now, |lending, _, rules| lending.given_up(ended, rules, now))?;
+        let fates = partition
+            .with_acquisitions(share, now, |lending, _, rules| lending.given_up(ended, rules, now))?;
         match fates.filter(|fates| !fates.is_empty()) {
-            Some(fates) => partition.propose_fates(share, fates).map(Some),
+            Some(fates) => partition.propose_states(share, fates).map(Some),
             None => Ok(None),
         }
     }
@@ -145,21 +145,21 @@ impl<B: IoBackend> Shard<B> {
         let mut is_used = false;
         for share in partition.share_names() {
             let gone = self.give_up(partition, &share, None);
-            let state = partition.with_lending(&share, self.delivery_time(), |lending, wanted, _| {
+            let state = partition.with_acquisitions(&share, self.delivery_time(), |lending, wanted, _| {
                 let is_passed = wanted.start < wanted.log_start;
                 (!lending.is_idle(), lending.dead(wanted.log_start).is_some(), is_passed)
             });
             let (Ok(_), Ok(Some((has_some, has_dead, is_passed)))) = (gone, state) else { return false };
             is_used |= has_some || is_passed;
             // What was deleted is nobody's any more, and no dead letter is owed for it.
-            if is_passed && partition.propose_fates(&share, Vec::new()).is_err() {
+            if is_passed && partition.propose_states(&share, Vec::new()).is_err() {
                 return false;
             }
             if has_dead {
                 self.tended.died.notify_one();
             }
         }
-        let to = partition.settled_to();
+        let to = partition.acknowledged_to();
         let lags = to > partition.log_start();
         if lags && partition.propose_command(move_log_start_command(to)).is_err() {
             return false;
@@ -189,7 +189,7 @@ impl<B: IoBackend> Shard<B> {
         let from = from.max(partition.log_start());
         partition.share_names().into_iter().find_map(|share| {
             let dead =
-                partition.with_lending(&share, self.delivery_time(), |lending, _, _| lending.dead(from));
+                partition.with_acquisitions(&share, self.delivery_time(), |lending, _, _| lending.dead(from));
             let (range, deliveries, reason) = dead.ok()???;
             Some(Dead { partition: partition.clone(), share, range, deliveries, reason })
         })
@@ -214,6 +214,6 @@ impl<B: IoBackend> Shard<B> {
     pub async fn bury(&self, dead: &Dead<B>, to: Offset) -> Result<()> {
         let fates = vec![(dead.range.start..to.min(dead.range.end), Fate::Settled)];
         let partition = &dead.partition;
-        self.commit_of(partition, partition.propose_fates(&dead.share, fates)?).await
+        self.commit_of(partition, partition.propose_states(&dead.share, fates)?).await
     }
 }

@@ -2,17 +2,17 @@
 //! [`Shares`] is what every replica knows, and committed commands alone change it. [`Lending`] is what the leader knows beside
 //! that: who has which records now.
 
+mod acquisitions;
 mod command;
 mod ledger;
-mod lending;
 mod snapshot;
 mod terms;
 #[cfg(test)]
 mod tests;
 
+pub use acquisitions::{Acquired, Acquisitions, Counts, Holder, Member, PartitionBounds, Verdict};
 pub use command::{Command, Settle};
 pub use ledger::{Fate, Ledger, Reason};
-pub use lending::{Counts, Holder, Lending, Lent, Member, Verdict, Wanted};
 pub use snapshot::{join, split};
 pub use terms::{Rules, Share, Start, Terms};
 
@@ -37,8 +37,8 @@ impl Shares {
 
     /// Whether one is there, and takes if it shall. When a topic becomes a queue its group begins anew: what that has passed by as a
     /// mere reader must not be deleted.
-    pub fn has(&self, name: &str, takes: bool) -> bool {
-        self.get(name).is_some_and(|known| known.takes() || !takes)
+    pub fn has(&self, name: &str, deletes_acknowledged: bool) -> bool {
+        self.get(name).is_some_and(|known| known.deletes_acknowledged() || !deletes_acknowledged)
     }
 
     /// All of them.
@@ -49,9 +49,9 @@ impl Shares {
     /// Does what a committed command says. One about a group that is gone does nothing.
     pub fn apply(&mut self, command: &Command) {
         match command {
-            Command::Open { name, start, takes } => {
-                if !self.has(name, *takes) {
-                    self.ledgers.insert(name.clone(), Ledger::new(*start, *takes));
+            Command::Open { name, start, deletes_acknowledged } => {
+                if !self.has(name, *deletes_acknowledged) {
+                    self.ledgers.insert(name.clone(), Ledger::new(*start, *deletes_acknowledged));
                 }
             }
             Command::Settle(settle) => {

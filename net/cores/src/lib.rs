@@ -29,7 +29,7 @@ pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
 pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-pub use queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
+pub use queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
     DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,
@@ -37,4 +37,4 @@ pub use request::{
     OffsetsByTime, Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};
-pub use share::{CountShared, ResetShared, SettleShared, ShareWish, SharedRecords, TakeShared};
+pub use share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared, ShareAcquireParams};

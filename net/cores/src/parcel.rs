@@ -143,11 +143,11 @@ kinds! {
     11 Describe;
     12 GroupImage;
     13 MissingRecords;
-    14 Take;
+    14 Acquire;
     15 SettleLent;
     16 LeaveQueue;
     17 CountQueues;
-    18 TakeShared;
+    18 AcquireShared;
     19 SettleShared;
     20 CountShared;
     21 ResetShared;

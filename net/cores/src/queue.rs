@@ -4,7 +4,7 @@ use crate::fetching::Ticket;
 use crate::request::Hurry;
 use crate::router::Router;
 use bytes::Bytes;
-use flumen_engine::shares::{Counts, Holder, Lent, Member, Verdict};
+use flumen_engine::shares::{Acquired, Counts, Holder, Member, Verdict};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId, UnixMillis};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Asks for records of a queue that become the worker's own for a while. Answered with what is free in the first of the partitions
 /// that has something, or as soon as one has; with nothing when the time is over or [`Hurry`](crate::Hurry) comes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Take {
+pub struct Acquire {
     /// Names it, to end its wait.
     pub ticket: Ticket,
     /// Partitions of one shard, in the order in which they are looked at.
@@ -33,11 +33,11 @@ pub struct Take {
 
 /// What a worker gets.
 #[derive(Clone, Debug, Default)]
-pub struct TakenRecords {
+pub struct AcquiredRecords {
     /// The partition that had them.
     pub raft_group: RaftGroupId,
     /// The records that are its own, by offset.
-    pub lent: Vec<Lent>,
+    pub acquired: Vec<Acquired>,
     /// Whole batches with them, and with others between.
     pub records: Vec<Bytes>,
 }
@@ -88,7 +88,7 @@ pub struct QueueStanding {
 impl<B: IoBackend> Router<B> {
     /// Has a shard lend records, `records_max` and about `bytes_max` at most. None when the worker is gone first: then it gets none
     /// any more.
-    pub async fn take_at(
+    pub async fn acquire_at(
         &self,
         (node, shard): (NodeId, ShardId),
         raft_groups: Vec<RaftGroupId>,
@@ -96,13 +96,13 @@ impl<B: IoBackend> Router<B> {
         (records_max, bytes_max): (u32, usize),
         wait: Duration,
         gone: impl Future<Output = ()>,
-    ) -> Option<Result<TakenRecords>> {
+    ) -> Option<Result<AcquiredRecords>> {
         let ticket = self.next_ticket();
-        let take = Take { ticket, raft_groups, holder, records_max, bytes_max, wait };
+        let request = Acquire { ticket, raft_groups, holder, records_max, bytes_max, wait };
         // A task of its own: it must end in order when nobody waits for it any more.
-        let taken = self.backend().spawn(self.ask_at(node, shard, take));
-        match select2(taken, gone).await {
-            Either::Left(taken) => Some(taken),
+        let acquired = self.backend().spawn(self.ask_at(node, shard, request));
+        match select2(acquired, gone).await {
+            Either::Left(acquired) => Some(acquired),
             Either::Right(()) => {
                 drop(self.backend().spawn(self.ask_at(node, shard, Hurry(ticket))));
                 None

@@ -1,7 +1,7 @@
 //! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
 
 use crate::nodes::is_passing;
-use crate::queue::{QueueStanding, SettleLent, Take, TakenRecords};
+use crate::queue::{Acquire, AcquiredRecords, QueueStanding, SettleLent};
 use crate::request::{Hurry, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
@@ -15,20 +15,20 @@ use std::time::Duration;
 
 /// As [`Take`], of as many partitions as fill the answer. Who wants no record is only told when there is one.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct TakeShared {
+pub struct AcquireShared {
     /// In whose name.
     pub share: Share,
     /// What is wanted.
-    pub take: Take,
+    pub acquire: Acquire,
     /// The rest of the last batch may come too.
     pub whole_batches: bool,
 }
 
 /// What the partitions have answered that had something to say.
 #[derive(Clone, Debug, Default)]
-pub struct SharedRecords {
+pub struct AcquireOutcome {
     /// Their records.
-    pub taken: Vec<TakenRecords>,
+    pub acquired: Vec<AcquiredRecords>,
     /// Their refusals.
     pub refused: Vec<(RaftGroupId, Error)>,
 }
@@ -62,7 +62,7 @@ pub struct ResetShared {
 
 /// What a member of a share group wants of a node.
 #[derive(Clone, Debug)]
-pub struct ShareWish {
+pub struct ShareAcquireParams {
     /// Its group.
     pub share: Share,
     /// Itself.
@@ -79,43 +79,43 @@ pub struct ShareWish {
 
 impl<B: IoBackend> Router<B> {
     /// Has the first shard of this node lend records that has any within `wait`. One alone does, so that the bounds hold.
-    pub async fn take_shared(&self, wish: &ShareWish, wait: Duration) -> SharedRecords {
+    pub async fn acquire_shared(&self, params: &ShareAcquireParams, wait: Duration) -> AcquireOutcome {
         let until = self.backend().now().plus(wait);
         loop {
-            let mut found = SharedRecords::default();
-            for (shard, raft_groups) in &wish.raft_groups {
-                let wait = if wish.raft_groups.len() == 1 { wait } else { Duration::ZERO };
-                match self.ask(*shard, self.request_of(wish, raft_groups, wish.records_max, wait)).await {
+            let mut found = AcquireOutcome::default();
+            for (shard, raft_groups) in &params.raft_groups {
+                let wait = if params.raft_groups.len() == 1 { wait } else { Duration::ZERO };
+                match self.ask(*shard, self.request_of(params, raft_groups, params.records_max, wait)).await {
                     Ok(mut more) => {
-                        found.taken = more.taken;
+                        found.acquired = more.acquired;
                         found.refused.append(&mut more.refused);
                     }
                     Err(error) => found
                         .refused
                         .extend(raft_groups.iter().map(|raft_group| (*raft_group, error.clone()))),
                 }
-                if !found.taken.is_empty() {
+                if !found.acquired.is_empty() {
                     return found;
                 }
             }
             let left = until.since(self.backend().now());
-            if !found.refused.is_empty() || left.is_zero() || wish.raft_groups.len() <= 1 {
+            if !found.refused.is_empty() || left.is_zero() || params.raft_groups.len() <= 1 {
                 return found;
             }
-            self.wait_for_any(wish, left).await;
+            self.wait_for_any(params, left).await;
             self.backend().yield_now().await;
         }
     }
 
     fn request_of(
         &self,
-        wish: &ShareWish,
+        params: &ShareAcquireParams,
         raft_groups: &[RaftGroupId],
         records_max: u32,
         wait: Duration,
-    ) -> TakeShared {
-        let ShareWish { holder, bytes_max, whole_batches, .. } = *wish;
-        let take = Take {
+    ) -> AcquireShared {
+        let ShareAcquireParams { holder, bytes_max, whole_batches, .. } = *params;
+        let acquire = Acquire {
             ticket: self.next_ticket(),
             raft_groups: raft_groups.to_vec(),
             holder,
@@ -123,15 +123,15 @@ impl<B: IoBackend> Router<B> {
             bytes_max,
             wait,
         };
-        TakeShared { share: wish.share.clone(), take, whole_batches }
+        AcquireShared { share: params.share.clone(), acquire, whole_batches }
     }
 
     /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
-    pub async fn wait_for_any(&self, wish: &ShareWish, wait: Duration) {
+    pub async fn wait_for_any(&self, params: &ShareAcquireParams, wait: Duration) {
         let (answered, mut tickets) = (LocalQueue::unbounded(), Vec::new());
-        for (shard, raft_groups) in &wish.raft_groups {
-            let request = self.request_of(wish, raft_groups, 0, wait);
-            tickets.push((*shard, request.take.ticket));
+        for (shard, raft_groups) in &params.raft_groups {
+            let request = self.request_of(params, raft_groups, 0, wait);
+            tickets.push((*shard, request.acquire.ticket));
             let (asked, answered) = (self.ask(*shard, request), answered.clone());
             drop(self.backend().spawn(async move { answered.try_push(asked.await.is_ok()) }));
         }

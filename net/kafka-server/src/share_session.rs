@@ -36,7 +36,7 @@ pub(crate) struct ShareSession {
     pub(crate) started: BTreeSet<SharePartition>,
     /// Counts its fetches: each begins with another partition, so that a full one starves no other.
     pub(crate) turn: usize,
-    pub(crate) lent_from: BTreeSet<(ShardId, RaftGroupId)>,
+    pub(crate) acquired_from: BTreeSet<(ShardId, RaftGroupId)>,
     /// The group as its coordinator told it, and when to ask again.
     pub(crate) group: ShareGroup,
     pub(crate) ask_at: Mono,
@@ -108,7 +108,7 @@ impl ShareSession {
             partitions: BTreeSet::new(),
             started: BTreeSet::new(),
             turn: 0,
-            lent_from: BTreeSet::new(),
+            acquired_from: BTreeSet::new(),
             group: ShareGroup::default(),
             ask_at: Mono::default(),
             lock_ms: 0,
@@ -120,7 +120,7 @@ impl ShareSession {
             + PARTITION_BYTES
                 * (self.partitions.len()
                     + self.started.len()
-                    + self.lent_from.len()
+                    + self.acquired_from.len()
                     + 3 * self.group.topics.len())
     }
 

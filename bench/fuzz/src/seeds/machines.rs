@@ -238,12 +238,12 @@ fn queues() -> Vec<Seed> {
     ];
     let name: Box<str> = "jobs".into();
     let commands = [
-        ("open", shares::Command::Open { name: name.clone(), start: Offset(3), takes: true }),
+        ("open", shares::Command::Open { name: name.clone(), start: Offset(3), deletes_acknowledged: true }),
         (
             "settle",
             shares::Command::Settle(Settle {
                 name: name.clone(),
-                lent_to: Offset(9),
+                acquired_to: Offset(9),
                 log_start: Offset(0),
                 fates,
             }),

@@ -124,7 +124,7 @@ pub(super) fn share_command(data: &[u8]) {
     let Ok(Some(command)) = Command::decode(data) else { return };
     assert_eq!(command.encode(), data, "a command has one form");
     let mut shares = Shares::default();
-    let open = Command::Open { name: "jobs".into(), start: Offset(3), takes: true };
+    let open = Command::Open { name: "jobs".into(), start: Offset(3), deletes_acknowledged: true };
     [&open, &command, &command].into_iter().for_each(|command| shares.apply(command));
     let (_, again) = shares::split(&shares::join(Bytes::new(), &shares)).expect("what was saved is restored");
     assert_eq!(again, shares, "and is the same");

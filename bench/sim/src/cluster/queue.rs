@@ -4,7 +4,7 @@
 mod worker;
 
 use super::guide::Guide;
-use super::judges::Loans;
+use super::judges::Acquisitions;
 use super::reader::{EARLIEST, LATEST, offset_of};
 use super::scene::Scene;
 use super::{HEALS_WITHIN, verify};
@@ -37,7 +37,7 @@ const DELIVERIES_MAX: u8 = 3;
 pub(super) struct Queue {
     scene: Rc<Scene>,
     id: TopicId,
-    loans: RefCell<Loans>,
+    acquisitions: RefCell<Acquisitions>,
     /// Workers, and whoever feeds them, that have not ended.
     busy: Cell<u32>,
 }
@@ -92,8 +92,8 @@ impl Queue {
             verify::topics(scene, guide.node()).await.ok()?.remove(QUEUE)
         };
         let id = insist(scene, QUEUE, (Promise::NodeServes, "is not made"), create).await?;
-        let loans = RefCell::new(Loans::new(DELIVERIES_MAX, LOCK));
-        let queue = Rc::new(Queue { scene: scene.clone(), id, loans, busy: Cell::new(workers + 1) });
+        let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
+        let queue = Rc::new(Queue { scene: scene.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
         drop(scene.backend.spawn(queue.clone().feed()));
         (0..workers).for_each(|number| drop(scene.backend.spawn(Worker::new(&queue, number).run())));
         Some(queue)
@@ -131,7 +131,7 @@ impl Queue {
             .partition_responses
             .pop()
             .filter(|part| part.error_code == codes::NONE)?;
-        self.loans.borrow_mut().acked((part.base_offset as u64..).take(count as usize));
+        self.acquisitions.borrow_mut().acked((part.base_offset as u64..).take(count as usize));
         Some(())
     }
 
@@ -157,7 +157,7 @@ impl Queue {
         let read = async |guide: &mut Guide| letters(scene, guide).await;
         if let Some(letters) = insist(scene, LETTERS, (Promise::Heals, "cannot be read"), read).await {
             scene.count("queue: dead letters", letters.len() as u64);
-            self.judge(self.loans.borrow().emptied(&letters));
+            self.judge(self.acquisitions.borrow().emptied(&letters));
         }
     }
 

@@ -81,7 +81,7 @@ pub(super) struct Scene {
     /// Who acked last.
     leader: Cell<usize>,
     /// Who lent records of the queue last.
-    pub(super) lender: Cell<usize>,
+    pub(super) queue_leader: Cell<usize>,
     /// Who coordinates the groups, as clients are told.
     coordinator: Cell<usize>,
     /// What troubles wait for: what an operator has asked for so far, or members were told.
@@ -116,7 +116,7 @@ impl Scene {
             topic,
             told: RefCell::default(),
             leader: Cell::new(0),
-            lender: Cell::new(0),
+            queue_leader: Cell::new(0),
             coordinator: Cell::new(0),
             orders: Cell::new(0),
             is_near: Cell::new(false),

@@ -323,7 +323,7 @@ pub(super) const STORIES: [ClusterScenario; 22] = [
             plan.apart = Duration::from_millis(chance.below(3) * chance.below(10));
             for trouble in &mut plan.troubles {
                 trouble.after += Duration::from_millis(chance.between(200, 1_500));
-                trouble.whom = if trouble.whom == Whom::Leader { Whom::Lender } else { trouble.whom };
+                trouble.whom = if trouble.whom == Whom::Leader { Whom::QueueLeader } else { trouble.whom };
             }
         },
     ),

@@ -99,7 +99,7 @@ pub enum Whom {
     /// The node that coordinates the consumer groups.
     Coordinator,
     /// The node that lent records of the queue last.
-    Lender,
+    QueueLeader,
     /// This one.
     Node(usize),
     /// Whoever leads next, as soon as it does: it has votes, and nothing else yet.
@@ -135,7 +135,7 @@ impl Trouble {
             _ if self.kind == Kind::BitRot => scene.plan.bit_rot_node,
             Whom::Leader => before,
             Whom::Coordinator => scene.coordinator(),
-            Whom::Lender => scene.lender.get(),
+            Whom::QueueLeader => scene.queue_leader.get(),
             Whom::Node(node) => node,
             Whom::Next | Whom::Voter => {
                 let Some(next) = next_leader(&scene, before).await else { return };

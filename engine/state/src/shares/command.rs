@@ -21,7 +21,7 @@ pub enum Command {
         /// The first record that it lends.
         start: Offset,
         /// Whether the log start follows what it settles.
-        takes: bool,
+        deletes_acknowledged: bool,
     },
     /// Says what has become of records.
     Settle(Settle),
@@ -38,7 +38,7 @@ pub struct Settle {
     /// The group.
     pub name: Box<str>,
     /// The end of what was ever lent.
-    pub lent_to: Offset,
+    pub acquired_to: Offset,
     /// Records below are deleted, which settles them.
     pub log_start: Offset,
     /// The records and their fates; later ones count.
@@ -50,16 +50,16 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
         match self {
-            Command::Open { name, start, takes } => {
+            Command::Open { name, start, deletes_acknowledged } => {
                 put_head(&mut out, 3, 1);
                 put_string(&mut out, name);
                 out.put_u64_le(start.0);
-                out.put_u8(u8::from(*takes));
+                out.put_u8(u8::from(*deletes_acknowledged));
             }
             Command::Settle(settle) => {
                 put_head(&mut out, 4, 1);
                 put_string(&mut out, &settle.name);
-                out.put_u64_le(settle.lent_to.0);
+                out.put_u64_le(settle.acquired_to.0);
                 out.put_u64_le(settle.log_start.0);
                 put_runs(&mut out, settle.fates.iter().map(|(range, fate)| (range, fate)));
             }
@@ -81,11 +81,11 @@ impl Command {
             (3, 1) => Command::Open {
                 name: reader.string()?.into(),
                 start: Offset(reader.u64()?),
-                takes: read_flag(&mut reader)?,
+                deletes_acknowledged: read_flag(&mut reader)?,
             },
             (4, 1) => Command::Settle(Settle {
                 name: reader.string()?.into(),
-                lent_to: Offset(reader.u64()?),
+                acquired_to: Offset(reader.u64()?),
                 log_start: Offset(reader.u64()?),
                 fates: read_runs(&mut reader)?,
             }),

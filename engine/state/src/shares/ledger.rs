@@ -39,16 +39,16 @@ pub enum Fate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ledger {
     pub(super) start: Offset,
-    pub(super) lent_to: Offset,
-    pub(super) takes: bool,
+    pub(super) acquired_to: Offset,
+    pub(super) deletes_acknowledged: bool,
     /// From the start on.
     pub(super) runs: RangeMap<Offset, Fate>,
 }
 
 impl Ledger {
     /// Everything from `start` on is to be lent. With `takes` the log start follows what is settled.
-    pub fn new(start: Offset, takes: bool) -> Ledger {
-        Ledger { start, lent_to: start, takes, runs: RangeMap::new() }
+    pub fn new(start: Offset, deletes_acknowledged: bool) -> Ledger {
+        Ledger { start, acquired_to: start, deletes_acknowledged, runs: RangeMap::new() }
     }
 
     /// All records below are settled.
@@ -57,13 +57,13 @@ impl Ledger {
     }
 
     /// The end of what had ever been lent when something was last settled.
-    pub fn lent_to(&self) -> Offset {
-        self.lent_to
+    pub fn acquired_to(&self) -> Offset {
+        self.acquired_to
     }
 
     /// Whether the log start follows what is settled.
-    pub fn takes(&self) -> bool {
-        self.takes
+    pub fn deletes_acknowledged(&self) -> bool {
+        self.deletes_acknowledged
     }
 
     /// What is known of single records, from the start on.
@@ -75,7 +75,7 @@ impl Ledger {
         for (range, fate) in &settle.fates {
             let range = range.start.max(self.start)..range.end;
             if range.start < range.end {
-                self.lent_to = self.lent_to.max(range.end);
+                self.acquired_to = self.acquired_to.max(range.end);
                 self.runs.insert(range, *fate);
             }
         }
@@ -90,6 +90,6 @@ impl Ledger {
             self.start = settled.end;
             self.runs.remove(settled);
         }
-        self.lent_to = self.lent_to.max(settle.lent_to).max(self.start);
+        self.acquired_to = self.acquired_to.max(settle.acquired_to).max(self.start);
     }
 }

@@ -29,8 +29,8 @@ pub fn join(producers: Bytes, shares: &Shares) -> Bytes {
     for (name, ledger) in &shares.ledgers {
         put_string(&mut out, name);
         out.put_u64_le(ledger.start.0);
-        out.put_u64_le(ledger.lent_to.0);
-        out.put_u8(u8::from(ledger.takes));
+        out.put_u64_le(ledger.acquired_to.0);
+        out.put_u8(u8::from(ledger.deletes_acknowledged));
         let runs: Vec<_> = ledger.runs.iter().collect();
         put_runs(&mut out, runs.into_iter());
     }
@@ -67,8 +67,8 @@ pub fn split(bytes: &Bytes) -> Result<(Bytes, Shares)> {
 
 fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let name = reader.string()?.into();
-    let (start, lent_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
-    let takes = read_flag(reader)?;
+    let (start, acquired_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
+    let deletes_acknowledged = read_flag(reader)?;
     let (mut runs, mut last) = (RangeMap::new(), (start, Fate::Settled));
     for (range, fate) in read_runs(reader)? {
         let (from, before) = last;
@@ -80,8 +80,8 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
         runs.insert(range, fate);
     }
     let (from, _) = last;
-    if from > lent_to {
+    if from > acquired_to {
         return Err(reader.malformed("a share group has settled what it never lent"));
     }
-    Ok((name, Ledger { start, lent_to, takes, runs }))
+    Ok((name, Ledger { start, acquired_to, deletes_acknowledged, runs }))
 }

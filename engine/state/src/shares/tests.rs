@@ -66,7 +66,7 @@ struct Seen {
 
 struct Game {
     shares: Shares,
-    lending: Lending,
+    lending: Acquisitions,
     /// Proposed, in order, not committed yet.
     proposed: VecDeque<Settle>,
     seen: Vec<Seen>,
@@ -77,8 +77,8 @@ struct Game {
 impl Game {
     fn new() -> Game {
         let mut shares = Shares::default();
-        shares.apply(&Command::Open { name: "jobs".into(), start: Offset(0), takes: true });
-        let lending = Lending::new(shares.get("jobs").unwrap());
+        shares.apply(&Command::Open { name: "jobs".into(), start: Offset(0), deletes_acknowledged: true });
+        let lending = Acquisitions::new(shares.get("jobs").unwrap());
         let seen = vec![Seen::default(); RECORDS as usize];
         Game { shares, lending, proposed: VecDeque::new(), seen, ms: 0, log_start: 0 }
     }
@@ -87,9 +87,9 @@ impl Game {
         self.shares.get("jobs").unwrap()
     }
 
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> PartitionBounds {
         let (log_start, end) = (Offset(self.log_start), Offset(RECORDS));
-        Wanted { log_start, end, start: self.ledger().start(), now: at(self.ms) }
+        PartitionBounds { log_start, end, start: self.ledger().start(), now: at(self.ms) }
     }
 
     fn propose(&mut self, fates: Vec<(std::ops::Range<Offset>, Fate)>) {
@@ -100,8 +100,8 @@ impl Game {
         for (range, _) in &fates {
             (range.start.0..range.end.0).for_each(|offset| self.seen[offset as usize].holder = None);
         }
-        let (lent_to, log_start) = (self.lending.lent_to(), Offset(self.log_start));
-        self.proposed.push_back(Settle { name: "jobs".into(), lent_to, log_start, fates });
+        let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
+        self.proposed.push_back(Settle { name: "jobs".into(), acquired_to, log_start, fates });
     }
 
     fn commit(&mut self, is_leader: bool) {
@@ -140,7 +140,7 @@ impl Game {
                 let wanted = self.wanted();
                 let Some(first) = self.lending.first_free(&wanted, &RULES) else { return };
                 let within = first..Offset((first.0 + 5).min(RECORDS));
-                let lent = self.lending.lend(holder(member), within, records_max, &wanted, &RULES);
+                let lent = self.lending.acquire(holder(member), within, records_max, &wanted, &RULES);
                 assert!(!lent.is_empty(), "what is free can be lent");
                 assert!(lent.iter().map(|lent| lent.end.0 - lent.first.0).sum::<u64>() <= records_max);
                 for lent in lent {
@@ -189,12 +189,12 @@ impl Game {
             }
             Step::Commit => self.commit(true),
             Step::Delete { to } => {
-                self.log_start = self.log_start.max(to.min(self.lending.lent_to().0));
+                self.log_start = self.log_start.max(to.min(self.lending.acquired_to().0));
                 // Nobody has what is deleted.
                 self.seen[..self.log_start as usize].iter_mut().for_each(|seen| seen.holder = None);
                 // A settlement brings it to the log.
-                let (lent_to, log_start) = (self.lending.lent_to(), Offset(self.log_start));
-                let settle = Settle { name: "jobs".into(), lent_to, log_start, fates: Vec::new() };
+                let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
+                let settle = Settle { name: "jobs".into(), acquired_to, log_start, fates: Vec::new() };
                 self.proposed.push_back(settle);
             }
             Step::ChangeLeader { committed } => {
@@ -206,11 +206,11 @@ impl Game {
                 }
                 let (_, shares) = split(&join(Bytes::new(), &self.shares)).unwrap();
                 assert_eq!(shares, self.shares, "a checkpoint keeps everything");
-                self.lending = Lending::new(self.ledger());
+                self.lending = Acquisitions::new(self.ledger());
             }
         }
         let counts = self.lending.counts(&self.wanted(), &RULES);
-        let all = counts.ready + counts.lent + counts.waiting + counts.dead;
+        let all = counts.ready + counts.acquired + counts.waiting + counts.dead;
         assert!(all <= RECORDS - self.ledger().start().0, "no record is counted twice");
     }
 }
@@ -231,8 +231,8 @@ proptest! {
 fn lent(records: u64) -> Game {
     let mut game = Game::new();
     let wanted = game.wanted();
-    let lent = game.lending.lend(holder(1), run(0, records), records, &wanted, &RULES);
-    assert_eq!(lent, [Lent { first: Offset(0), end: Offset(records), deliveries: 1 }]);
+    let lent = game.lending.acquire(holder(1), run(0, records), records, &wanted, &RULES);
+    assert_eq!(lent, [Acquired { first: Offset(0), end: Offset(records), deliveries: 1 }]);
     game
 }
 
@@ -262,7 +262,7 @@ fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() 
         game.ms += 1;
         assert_eq!(next(&game), Some(Offset(0)));
         let wanted = game.wanted();
-        let again = game.lending.lend(holder(1), run(0, 1), 1, &wanted, &RULES);
+        let again = game.lending.acquire(holder(1), run(0, 1), 1, &wanted, &RULES);
         assert_eq!(again[0].deliveries, deliveries);
     }
     let fates = game.lending.judge(Member(1), &[(run(0, 1), Verdict::Release(None))], &RULES, at(game.ms));
@@ -279,17 +279,17 @@ fn what_was_not_looked_at_counts_as_no_delivery() {
     game.propose(fates);
     game.commit(true);
     let wanted = game.wanted();
-    assert_eq!(game.lending.lend(holder(2), run(0, 2), 9, &wanted, &RULES)[0].deliveries, 1);
+    assert_eq!(game.lending.acquire(holder(2), run(0, 2), 9, &wanted, &RULES)[0].deliveries, 1);
 }
 
 #[test]
 fn an_accept_counts_after_the_lock_ran_out_and_after_a_new_leader_while_nobody_else_has_the_record() {
     let mut game = lent(2);
-    let mut next = Lending::new(&Ledger { lent_to: Offset(2), ..game.ledger().clone() });
+    let mut next = Acquisitions::new(&Ledger { acquired_to: Offset(2), ..game.ledger().clone() });
     let accept = [(run(0, 1), Verdict::Accept)];
     assert_eq!(next.judge(Member(1), &accept, &RULES, at(0)).unwrap(), [(run(0, 1), Fate::Settled)]);
     let wanted = game.wanted();
-    next.lend(holder(2), run(0, 1), 1, &wanted, &RULES);
+    next.acquire(holder(2), run(0, 1), 1, &wanted, &RULES);
     assert_eq!(next.judge(Member(1), &accept, &RULES, at(0)).unwrap_err().code, Code::NotLent);
     game.ms = 50;
     let fates = game.lending.given_up(None, &RULES, at(50));
@@ -310,10 +310,10 @@ fn a_renewed_record_stays_lent_and_everything_said_of_what_was_never_lent_is_ref
 #[test]
 fn bytes_stand_as_documented() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let open = Command::Open { name: "q".into(), start: Offset(7), takes: true };
+    let open = Command::Open { name: "q".into(), start: Offset(7), deletes_acknowledged: true };
     assert_eq!(hex(&open.encode()), "030001000100000071070000000000000001");
     let fates = vec![(run(1, 3), Fate::Waits { deliveries: 2, due: UnixMillis(5) })];
-    let settle = Settle { name: "q".into(), lent_to: Offset(9), log_start: Offset(1), fates };
+    let settle = Settle { name: "q".into(), acquired_to: Offset(9), log_start: Offset(1), fates };
     let settle = Command::Settle(settle);
     assert_eq!(
         hex(&settle.encode()),
@@ -340,11 +340,11 @@ fn what_comes_back_again_and_again_is_lent_alone_and_takes_no_others_along() {
         game.propose(fates);
         game.commit(true);
         let wanted = game.wanted();
-        let again = game.lending.lend(holder(1), run(0, 6), 9, &wanted, &RULES);
+        let again = game.lending.acquire(holder(1), run(0, 6), 9, &wanted, &RULES);
         game.ms += 1;
         match again[0].deliveries {
             2 => assert_eq!(again.last().unwrap().end, Offset(6)),
-            _ => assert_eq!(again, [Lent { first: Offset(0), end: Offset(1), deliveries: 3 }]),
+            _ => assert_eq!(again, [Acquired { first: Offset(0), end: Offset(1), deliveries: 3 }]),
         }
     }
 }
@@ -353,22 +353,28 @@ fn what_comes_back_again_and_again_is_lent_alone_and_takes_no_others_along() {
 fn nothing_is_lent_behind_records_that_another_leader_has_lent() {
     let mut game = Game::new();
     let wanted = game.wanted();
-    assert_eq!(game.lending.lend(holder(1), run(5, 9), 9, &wanted, &RULES), []);
+    assert_eq!(game.lending.acquire(holder(1), run(5, 9), 9, &wanted, &RULES), []);
     assert_eq!(game.lending.first_free(&wanted, &RULES), Some(Offset(0)));
 }
 
 #[test]
 fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
     let dead = Fate::Dead { deliveries: 1, reason: Reason::Rejected };
-    let limit = lending::DEAD_RANGES_MAX as u64;
+    let limit = acquisitions::DEAD_RANGES_MAX as u64;
     for (ranges, is_open) in [(limit, true), (limit + 1, false)] {
         // Each dead record is followed by a whole window of finished ones.
         let (step, mut ledger) = (RULES.window + 1, Ledger::new(Offset(0), true));
         let starts = (0..ranges).map(|index| index * step);
         let fates = starts.flat_map(|at| [(run(at, at + 1), dead), (run(at + 1, at + step), Fate::Settled)]);
-        let lent_to = Offset(ranges * step);
-        ledger.settle(&Settle { name: "jobs".into(), lent_to, log_start: Offset(0), fates: fates.collect() });
-        let wanted = Wanted { log_start: Offset(0), end: lent_to.plus(1), start: Offset(0), now: at(0) };
-        assert_eq!(Lending::new(&ledger).first_free(&wanted, &RULES).is_some(), is_open);
+        let acquired_to = Offset(ranges * step);
+        ledger.settle(&Settle {
+            name: "jobs".into(),
+            acquired_to,
+            log_start: Offset(0),
+            fates: fates.collect(),
+        });
+        let wanted =
+            PartitionBounds { log_start: Offset(0), end: acquired_to.plus(1), start: Offset(0), now: at(0) };
+        assert_eq!(Acquisitions::new(&ledger).first_free(&wanted, &RULES).is_some(), is_open);
     }
 }

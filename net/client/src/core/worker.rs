@@ -43,7 +43,7 @@ impl Default for WorkerSettings {
 
 /// A record that a worker has for itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct AcquiredRecord {
     pub(crate) raft_group: RaftGroupId,
     pub(crate) record: Record,
     pub(crate) deliveries: u8,
@@ -65,10 +65,10 @@ pub struct WorkerEngine {
     worker: u64,
     settings: WorkerSettings,
     /// Requests without an answer, by whom they ask.
-    asked: BTreeMap<CallId, Place>,
+    in_flight: BTreeMap<CallId, Place>,
     /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
     returning: BTreeMap<CallId, RaftGroupId>,
-    taken: VecDeque<Result<Taken>>,
+    acquired: VecDeque<Result<AcquiredRecord>>,
     /// When the records in `taken` are returned.
     return_at: Option<Moment>,
     refresh_at: Moment,
@@ -88,9 +88,9 @@ impl WorkerEngine {
             queue: queue.into(),
             worker,
             settings: own,
-            asked: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             returning: BTreeMap::new(),
-            taken: VecDeque::new(),
+            acquired: VecDeque::new(),
             return_at: None,
             refresh_at: Moment::default().plus(REFRESH_INTERVAL),
             retry_at: Moment::default(),
@@ -101,37 +101,37 @@ impl WorkerEngine {
     }
 
     /// The next record, if one is here. Else more are asked for.
-    pub(crate) fn next(&mut self) -> Option<Result<Taken>> {
-        let next = self.taken.pop_front();
+    pub(crate) fn next(&mut self) -> Option<Result<AcquiredRecord>> {
+        let next = self.acquired.pop_front();
         self.is_wanted = next.is_none();
         next
     }
 
     /// The records that are here, up to the next error. No more are asked for by that.
-    pub(crate) fn others(&mut self) -> Vec<Taken> {
-        std::iter::from_fn(|| self.taken.pop_front_if(|next| next.is_ok())?.ok()).collect()
+    pub(crate) fn drain_ready(&mut self) -> Vec<AcquiredRecord> {
+        std::iter::from_fn(|| self.acquired.pop_front_if(|next| next.is_ok())?.ok()).collect()
     }
 
     /// Whether there is something for [`WorkerEngine::next`].
-    pub(crate) fn has_taken(&self) -> bool {
-        !self.taken.is_empty()
+    pub(crate) fn has_acquired(&self) -> bool {
+        !self.acquired.is_empty()
     }
 
     /// The records that are here and that nobody has asked for yet.
-    pub(crate) fn waiting(&self) -> Vec<(RaftGroupId, Offset)> {
-        let taken = self.taken.iter().flatten();
-        taken.map(|taken| (taken.raft_group, taken.record.offset)).collect()
+    pub(crate) fn buffered(&self) -> Vec<(RaftGroupId, Offset)> {
+        let acquired = self.acquired.iter().flatten();
+        acquired.map(|acquired| (acquired.raft_group, acquired.record.offset)).collect()
     }
 
     /// Lets go of them, and asks for no more.
-    pub(crate) fn take_all(&mut self) -> Vec<(RaftGroupId, Offset)> {
-        let all = self.waiting();
-        self.taken.clear();
+    pub(crate) fn drain_all(&mut self) -> Vec<(RaftGroupId, Offset)> {
+        let all = self.buffered();
+        self.acquired.clear();
         self.is_wanted = false;
         all
     }
 
-    fn ask(&mut self, now: Moment) {
+    fn request_records(&mut self, now: Moment) {
         if now >= self.refresh_at {
             self.refresh_at = now.plus(REFRESH_INTERVAL);
             self.session.routes().distrust();
@@ -155,7 +155,7 @@ impl WorkerEngine {
         let wait = (self.session.settings().request_timeout / 2).min(REFRESH_INTERVAL);
         for (place, raft_groups) in by_place {
             let is_returning = self.returning.values().any(|raft_group| raft_groups.contains(raft_group));
-            if is_returning || self.asked.values().any(|asked| *asked == place) {
+            if is_returning || self.in_flight.values().any(|in_flight| *in_flight == place) {
                 continue;
             }
             let route = Route::Owner { topic: queue.to_string(), raft_group: raft_groups[0] };
@@ -167,7 +167,7 @@ impl WorkerEngine {
                 wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             };
             let call = self.session.call(request, route, OnLoss::Again, now);
-            self.asked.insert(call, place);
+            self.in_flight.insert(call, place);
         }
     }
 
@@ -187,26 +187,26 @@ impl WorkerEngine {
                 return;
             }
         };
-        self.taken.push_back(Err(Error::new(Code::UnknownTopic, message)));
+        self.acquired.push_back(Err(Error::new(Code::UnknownTopic, message)));
     }
 
     /// Returns buffered records once the application has been busy for too long. Requests to several leaders can all be answered,
     /// so this is needed even with `records_max` 1.
     fn return_unfetched(&mut self, now: Moment) {
-        if !self.taken.iter().any(Result::is_ok) {
+        if !self.acquired.iter().any(Result::is_ok) {
             self.return_at = None;
             return;
         }
         if now < *self.return_at.get_or_insert(now.plus(BUFFER_TIMEOUT)) {
             return;
         }
-        for (raft_group, settlements) in neighbours(self.waiting(), Verdict::Return) {
+        for (raft_group, settlements) in coalesce_ranges(self.buffered(), Verdict::Return) {
             let route = Route::Owner { topic: self.queue.to_string(), raft_group };
             let request = SettleRequest { group: raft_group, worker: self.worker, settlements };
             // The leader releases the records of a lost connection by itself.
             self.returning.insert(self.session.call(request, route, OnLoss::Tell, now), raft_group);
         }
-        self.taken.retain(Result::is_err);
+        self.acquired.retain(Result::is_err);
         (self.return_at, self.is_wanted) = (None, false);
     }
 
@@ -218,7 +218,7 @@ impl WorkerEngine {
                 self.session.routes().distrust();
                 self.retry_at = now.plus(MISSING_BACKOFF);
             }
-            Err(error) => self.taken.push_back(Err(error)),
+            Err(error) => self.acquired.push_back(Err(error)),
         }
     }
 
@@ -228,7 +228,7 @@ impl WorkerEngine {
         let number =
             topic.and_then(|topic| topic.partitions.iter().position(|raft_group| *raft_group == reply.group));
         let number = PartitionNumber(number.unwrap_or(0) as u32);
-        let (Some(first), mut run) = (reply.lent.first().map(|lent| lent.first), reply.batches) else {
+        let (Some(first), mut run) = (reply.lent.first().map(|ranges| ranges.first), reply.batches) else {
             return Ok(());
         };
         // Release 0.1.0 also hands out offsets that have no record.
@@ -239,12 +239,12 @@ impl WorkerEngine {
         while !run.is_empty() {
             open::open_first(&mut run, first, (&self.queue, number), &mut records)?;
         }
-        let mut lent = reply.lent.iter().peekable();
+        let mut ranges = reply.lent.iter().peekable();
         for record in records {
-            while lent.next_if(|lent| lent.end <= record.offset).is_some() {}
-            if let Some(own) = lent.peek().filter(|lent| lent.first <= record.offset) {
+            while ranges.next_if(|ranges| ranges.end <= record.offset).is_some() {}
+            if let Some(own) = ranges.peek().filter(|ranges| ranges.first <= record.offset) {
                 let deliveries = own.deliveries;
-                self.taken.push_back(Ok(Taken { raft_group: reply.group, record, deliveries }));
+                self.acquired.push_back(Ok(AcquiredRecord { raft_group: reply.group, record, deliveries }));
             }
         }
         Ok(())
@@ -260,16 +260,16 @@ impl Engine for WorkerEngine {
         while let Some(notice) = self.session.next_notice(now) {
             let Notice::Answered { call, result } = notice else { continue };
             self.returning.remove(&call);
-            if self.asked.remove(&call).is_some() {
+            if self.in_flight.remove(&call).is_some() {
                 self.note_response(result.and_then(|body| decode_reply::<TakeRequest>(&body)), now);
             }
         }
         self.return_unfetched(now);
-        if self.is_wanted && self.taken.is_empty() {
+        if self.is_wanted && self.acquired.is_empty() {
             if now < self.retry_at {
                 return;
             }
-            self.ask(now);
+            self.request_records(now);
         }
         self.session.routes().forget_absent();
     }
@@ -281,7 +281,7 @@ impl Engine for WorkerEngine {
 }
 
 /// The same said of records, in as few words as it takes.
-pub(crate) fn neighbours(
+pub(crate) fn coalesce_ranges(
     mut records: Vec<(RaftGroupId, Offset)>,
     verdict: Verdict,
 ) -> BTreeMap<RaftGroupId, Vec<Settlement>> {
@@ -289,10 +289,10 @@ pub(crate) fn neighbours(
     records.dedup();
     let mut by_raft_group: BTreeMap<RaftGroupId, Vec<Settlement>> = BTreeMap::new();
     for (raft_group, first) in records {
-        let said = by_raft_group.entry(raft_group).or_default();
-        match said.last_mut().filter(|last| last.end == first) {
+        let ranges = by_raft_group.entry(raft_group).or_default();
+        match ranges.last_mut().filter(|last| last.end == first) {
             Some(last) => last.end = first.plus(1),
-            None => said.push(Settlement { first, end: first.plus(1), verdict }),
+            None => ranges.push(Settlement { first, end: first.plus(1), verdict }),
         }
     }
     by_raft_group

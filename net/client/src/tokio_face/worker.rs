@@ -2,7 +2,7 @@
 //! settled or let go of.
 
 use crate::core::admin;
-use crate::core::worker::{Taken, WorkerEngine, WorkerSettings, neighbours};
+use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce_ranges};
 use crate::record::Record;
 use crate::servers::Servers;
 use crate::settings::Settings;
@@ -37,7 +37,7 @@ impl Face for WorkerEngine {
     type Desk = Desk;
 
     fn deliver(&mut self, desk: &mut Desk) {
-        if self.has_taken()
+        if self.has_acquired()
             && let Some(worker) = desk.worker.take()
         {
             worker.wake();
@@ -117,11 +117,11 @@ impl Worker {
     /// The next record, and all that have come with it. Dropping the future loses nothing.
     pub async fn next_all(&mut self) -> Result<Vec<Job>> {
         let first = self.next().await?;
-        let others = self.owner.0.lock().engine.others();
+        let others = self.owner.0.lock().engine.drain_ready();
         Ok([first].into_iter().chain(others.into_iter().map(|taken| self.hold(taken))).collect())
     }
 
-    fn hold(&self, Taken { raft_group, record, deliveries }: Taken) -> Job {
+    fn hold(&self, AcquiredRecord { raft_group, record, deliveries }: AcquiredRecord) -> Job {
         let held = Arc::new(());
         self.lock().insert((raft_group, record.offset), Arc::downgrade(&held));
         Job { record, deliveries, raft_group, _held: held }
@@ -131,7 +131,7 @@ impl Worker {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Taken>> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<AcquiredRecord>> {
         let shared = &self.owner.0;
         if shared.lock().is_closed() {
             return Poll::Ready(Err(closed()));
@@ -188,8 +188,8 @@ impl Worker {
 
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
     pub async fn close(self) {
-        let unseen = self.owner.0.act(|engine, _, _| engine.take_all());
-        for (raft_group, said) in neighbours(unseen, Verdict::Return) {
+        let unseen = self.owner.0.act(|engine, _, _| engine.drain_all());
+        for (raft_group, said) in coalesce_ranges(unseen, Verdict::Return) {
             // If it does not get through, the end of the connection says about the same.
             let _ = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
         }
@@ -197,7 +197,7 @@ impl Worker {
 
     async fn settle(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
         let (places, mut settled) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
-        for (raft_group, said) in neighbours(places.collect(), verdict) {
+        for (raft_group, said) in coalesce_ranges(places.collect(), verdict) {
             let answer = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
             settled = settled.and(answer.map(drop));
         }
@@ -258,13 +258,13 @@ impl Keeper {
         loop {
             let every = Duration::from_millis(lock_ms.load(Ordering::Relaxed)) / RENEWALS;
             tokio::time::sleep(every.min(LOCK_REFRESH_INTERVAL)).await;
-            let mut all = self.taking.lock().engine.waiting();
+            let mut all = self.taking.lock().engine.buffered();
             {
                 let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
                 held.retain(|_, job| job.strong_count() > 0);
                 all.extend(held.keys().copied());
             }
-            for (raft_group, said) in neighbours(all, Verdict::Renew) {
+            for (raft_group, said) in coalesce_ranges(all, Verdict::Renew) {
                 if self.say(raft_group, said.clone()).await.is_err() {
                     // One that is not the worker's any more must not take the others along.
                     for one in said {

@@ -2,10 +2,10 @@
 
 use super::Desk;
 use super::fetch::Waiting;
-use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
-use crate::share::SharedRecords;
+use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
+use crate::share::AcquireOutcome;
 use flumen_engine::shares::{Holder, Share};
-use flumen_engine::{Appetite, Partition, Taken, Watcher};
+use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::Batches;
@@ -29,22 +29,26 @@ pub(super) enum Manner {
 
 impl<B: IoBackend> Desk<B> {
     /// From this call on it can be hurried.
-    pub(crate) fn take(self: Rc<Self>, ask: Take) -> impl Future<Output = Result<TakenRecords>> + 'static {
+    pub(crate) fn acquire(
+        self: Rc<Self>,
+        ask: Acquire,
+    ) -> impl Future<Output = Result<AcquiredRecords>> + 'static {
         let asked = ask.raft_groups.len();
-        let taking = self.take_as(Manner::Native, Take { records_max: ask.records_max.max(1), ..ask });
+        let acquiring =
+            self.acquire_as(Manner::Native, Acquire { records_max: ask.records_max.max(1), ..ask });
         async move {
-            let SharedRecords { mut taken, refused } = taking.await?;
+            let AcquireOutcome { mut acquired, refused } = acquiring.await?;
             let is_refused = refused.len() == asked;
             let refusal = refused.into_iter().next().filter(|_| is_refused);
-            refusal.map_or_else(|| Ok(taken.pop().unwrap_or_default()), |(_, error)| Err(error))
+            refusal.map_or_else(|| Ok(acquired.pop().unwrap_or_default()), |(_, error)| Err(error))
         }
     }
 
-    pub(super) fn take_as(
+    pub(super) fn acquire_as(
         self: Rc<Self>,
         manner: Manner,
-        ask: Take,
-    ) -> impl Future<Output = Result<SharedRecords>> + 'static {
+        ask: Acquire,
+    ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
         let waiting = Rc::new(Waiting::default());
         self.fetches.borrow_mut().insert(ask.ticket, waiting.clone());
         async move {
@@ -56,22 +60,29 @@ impl<B: IoBackend> Desk<B> {
             if let Manner::Shared { share, .. } = &manner {
                 self.open_all(share, watched.iter().map(|(_, partition)| partition)).await;
             }
-            let taken = self.take_within(&manner, &ask, &waiting).await;
+            let acquired = self.acquire_within(&manner, &ask, &waiting).await;
             watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
             self.fetches.borrow_mut().remove(&ask.ticket);
-            taken
+            acquired
         }
     }
 
-    async fn take_within(&self, manner: &Manner, ask: &Take, waiting: &Waiting) -> Result<SharedRecords> {
+    async fn acquire_within(
+        &self,
+        manner: &Manner,
+        ask: &Acquire,
+        waiting: &Waiting,
+    ) -> Result<AcquireOutcome> {
         let backend = self.shard.backend();
         let until = backend.now().plus(ask.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
         while !waiting.is_hurried() {
             let (found, look_again) = self.look(manner, ask).await;
             if waiting.is_hurried() {
-                for taken in found.taken.iter().filter(|taken| !taken.lent.is_empty()) {
-                    self.shard.leave_queue(&self.partition(taken.raft_group, None)?, ask.holder.line).await?;
+                for acquired in found.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
+                    self.shard
+                        .leave_queue(&self.partition(acquired.raft_group, None)?, ask.holder.line)
+                        .await?;
                 }
                 break;
             }
@@ -82,35 +93,38 @@ impl<B: IoBackend> Desk<B> {
             };
             let now = backend.now();
             let left = until.since(now);
-            if !found.taken.is_empty() || is_refused || left.is_zero() {
+            if !found.acquired.is_empty() || is_refused || left.is_zero() {
                 return Ok(found);
             }
             // What a worker keeps for too long, and what waits for its next delivery, comes back without any news.
             let pause = look_again.map_or(left, |again| again.since(now).max(PAUSE_LEAST).min(left));
             let _ = timeout(backend, pause, waiting.woken()).await;
         }
-        Ok(SharedRecords::default())
+        Ok(AcquireOutcome::default())
     }
 
     /// Takes from one partition after the other until the worker has enough. Beside that, when there may be more.
-    async fn look(&self, manner: &Manner, ask: &Take) -> (SharedRecords, Option<Mono>) {
-        let (mut found, mut look_again) = (SharedRecords::default(), None);
+    async fn look(&self, manner: &Manner, ask: &Acquire) -> (AcquireOutcome, Option<Mono>) {
+        let (mut found, mut look_again) = (AcquireOutcome::default(), None);
         let whole_batches = matches!(manner, Manner::Shared { whole_batches: true, .. });
-        let mut appetite = Appetite {
+        let mut appetite = AcquireLimits {
             records_max: ask.records_max,
             bytes_max: ask.bytes_max,
             whole_batches,
-            has_some: false,
+            has_records: false,
         };
         for (looked_at, &raft_group) in ask.raft_groups.iter().enumerate() {
             if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }
-            match self.take_from(raft_group, manner, ask.holder, appetite).await {
-                Ok(Taken::Nothing(again)) => look_again = [look_again, again].into_iter().flatten().min(),
-                Ok(Taken::Records(lent, records)) => {
-                    let left = appetite.after(&lent, &records).filter(|_| !matches!(manner, Manner::Native));
-                    found.taken.push(TakenRecords { raft_group, lent, records });
+            match self.acquire_from(raft_group, manner, ask.holder, appetite).await {
+                Ok(AcquireResult::Nothing(again)) => {
+                    look_again = [look_again, again].into_iter().flatten().min()
+                }
+                Ok(AcquireResult::Records(acquired, records)) => {
+                    let left =
+                        appetite.after(&acquired, &records).filter(|_| !matches!(manner, Manner::Native));
+                    found.acquired.push(AcquiredRecords { raft_group, acquired, records });
                     let Some(left) = left else { break };
                     appetite = left;
                 }
@@ -120,22 +134,22 @@ impl<B: IoBackend> Desk<B> {
         (found, look_again)
     }
 
-    async fn take_from(
+    async fn acquire_from(
         &self,
         raft_group: RaftGroupId,
         manner: &Manner,
         holder: Holder,
-        appetite: Appetite,
-    ) -> Result<Taken> {
+        appetite: AcquireLimits,
+    ) -> Result<AcquireResult> {
         let partition = self.partition(raft_group, None)?;
         let share = match manner {
             Manner::Native => &self.shard.owner_of(&partition)?,
             Manner::Shared { share, .. } => {
-                partition.note_terms(share);
+                partition.set_share_terms(share);
                 share
             }
         };
-        self.shard.take(&partition, share, holder, appetite).await
+        self.shard.acquire(&partition, share, holder, appetite).await
     }
 
     pub(crate) async fn settle_lent(self: Rc<Self>, ask: SettleLent) -> Result<()> {

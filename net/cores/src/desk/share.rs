@@ -6,7 +6,7 @@ use crate::fetching::only;
 use crate::queue::QueueStanding;
 use crate::request::ChangeMetadata;
 use crate::router::closing;
-use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
+use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
 use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
 use flumen_engine::metadata::Command;
 use flumen_engine::shares::Share;
@@ -20,12 +20,12 @@ use std::rc::Rc;
 const AT_ONCE: usize = 256;
 
 impl<B: IoBackend> Desk<B> {
-    pub(crate) fn take_shared(
+    pub(crate) fn acquire_shared(
         self: Rc<Self>,
-        ask: TakeShared,
-    ) -> impl Future<Output = Result<SharedRecords>> + 'static {
-        let TakeShared { share, take, whole_batches } = ask;
-        self.take_as(Manner::Shared { share, whole_batches }, take)
+        ask: AcquireShared,
+    ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
+        let AcquireShared { share, acquire: take, whole_batches } = ask;
+        self.acquire_as(Manner::Shared { share, whole_batches }, take)
     }
 
     /// A group that begins at the end does so in all partitions at once: what comes to one while another is read is not passed by.
@@ -60,7 +60,7 @@ impl<B: IoBackend> Desk<B> {
         let SettleShared { share, settle } = ask;
         self.shard.wait_to_settle().await;
         let (partition, spoken) = (self.partition(settle.raft_group, None)?, settle.ranges());
-        self.shard.check_held(&partition, &share, settle.member, &spoken)?;
+        self.shard.check_acquired(&partition, &share, settle.member, &spoken)?;
         self.shard.settle_lent(&partition, &share, settle.member, &spoken).await
     }
 

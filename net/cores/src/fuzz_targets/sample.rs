@@ -5,13 +5,13 @@ use crate::NoteReader;
 use crate::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
+use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic,
     HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
-use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
+use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
@@ -25,7 +25,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::producers::{KeptBatch, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
-use flumen_engine::shares::{Counts, Holder, Lent, Member, Share, Start, Terms, Verdict};
+use flumen_engine::shares::{Acquired, Counts, Holder, Member, Share, Start, Terms, Verdict};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
@@ -129,14 +129,14 @@ structs! {
     OutOfSyncReport { version replicas }
     Progress { moving waiting bytes_left leaders_astray is_balancing leaving obstacles }
     Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
-    Take { ticket raft_groups holder records_max bytes_max wait }
-    TakenRecords { raft_group lent records }
+    Acquire { ticket raft_groups holder records_max bytes_max wait }
+    AcquiredRecords { raft_group acquired records }
     SettleLent { raft_group member spoken }
     LeaveQueue { raft_group line }
     Holder { member line }
     QueueStanding { counts first end since }
-    Counts { ready lent waiting dead }
-    Lent { first end deliveries }
+    Counts { ready acquired waiting dead }
+    Acquired { first end deliveries }
     Append { batches acks }
     Appended { base_offset append_time log_start }
     Fetch { ticket parts bytes_max bytes_min is_shared wait was_refused }
@@ -182,8 +182,8 @@ structs! {
     ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target is_classic }
     Share { name terms }
     Terms { start lock_ms deliveries_max window }
-    TakeShared { share take whole_batches }
-    SharedRecords { taken refused }
+    AcquireShared { share acquire whole_batches }
+    AcquireOutcome { acquired refused }
     SettleShared { share settle }
     CountShared { share raft_groups }
     ResetShared { share starts }

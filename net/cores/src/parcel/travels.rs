@@ -5,13 +5,13 @@ use super::{Opened, malformed};
 use crate::NoteReader;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-use crate::queue::{CountQueues, LeaveQueue, QueueStanding, SettleLent, Take, TakenRecords};
+use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
-use crate::share::{CountShared, ResetShared, SettleShared, SharedRecords, TakeShared};
+use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
@@ -23,7 +23,7 @@ use flumen_engine::groups::{
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
-use flumen_engine::shares::Lent;
+use flumen_engine::shares::Acquired;
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
@@ -74,10 +74,10 @@ archived! {
     // Requests.
     Hurry, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
     CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, HandOver, Describe, MetadataVersion,
-    GroupImage, MissingRecords, Take, SettleLent, LeaveQueue, CountQueues,
+    GroupImage, MissingRecords, Acquire, SettleLent, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
-    TakeShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
+    AcquireShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     Survey, Elect, Seize, Leaderships, OutOfSync, Order, Reassign, NoteReader,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.
@@ -233,42 +233,43 @@ impl Travels for Records {
 }
 
 /// The partition, what is lent, and the bytes of the runs.
-type TakenFront = (RaftGroupId, Vec<Lent>, Vec<u32>);
+type AcquiredDescription = (RaftGroupId, Vec<Acquired>, Vec<u32>);
 
-impl TakenRecords {
-    fn front(self, records: &mut Vec<Bytes>) -> TakenFront {
+impl AcquiredRecords {
+    fn front(self, records: &mut Vec<Bytes>) -> AcquiredDescription {
         let runs = self.records.iter().map(|run| run.len() as u32).collect();
         records.extend(self.records);
-        (self.raft_group, self.lent, runs)
+        (self.raft_group, self.acquired, runs)
     }
 
-    fn of((raft_group, lent, runs): TakenFront, records: &mut Bytes) -> Result<TakenRecords> {
+    fn of((raft_group, acquired, runs): AcquiredDescription, records: &mut Bytes) -> Result<AcquiredRecords> {
         let runs = runs.into_iter().map(|bytes| take(records, bytes)).collect::<Result<_>>()?;
-        Ok(TakenRecords { raft_group, lent, records: runs })
+        Ok(AcquiredRecords { raft_group, acquired, records: runs })
     }
 }
 
-impl Travels for TakenRecords {
+impl Travels for AcquiredRecords {
     fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         archive!(&self.front(records), front)
     }
 
-    fn unpack(from: &Opened) -> Result<TakenRecords> {
-        TakenRecords::of(unarchive!(TakenFront, from)?, &mut from.records.clone())
+    fn unpack(from: &Opened) -> Result<AcquiredRecords> {
+        AcquiredRecords::of(unarchive!(AcquiredDescription, from)?, &mut from.records.clone())
     }
 }
 
-impl Travels for SharedRecords {
+impl Travels for AcquireOutcome {
     fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        let taken: Vec<TakenFront> = self.taken.into_iter().map(|taken| taken.front(records)).collect();
-        archive!(&(taken, self.refused), front)
+        let acquired: Vec<AcquiredDescription> =
+            self.acquired.into_iter().map(|acquired| acquired.front(records)).collect();
+        archive!(&(acquired, self.refused), front)
     }
 
-    fn unpack(from: &Opened) -> Result<SharedRecords> {
+    fn unpack(from: &Opened) -> Result<AcquireOutcome> {
         let mut records = from.records.clone();
-        let (taken, refused) = unarchive!((Vec<TakenFront>, Vec<(RaftGroupId, Error)>), from)?;
-        let taken = taken.into_iter().map(|front| TakenRecords::of(front, &mut records));
-        Ok(SharedRecords { taken: taken.collect::<Result<_>>()?, refused })
+        let (acquired, refused) = unarchive!((Vec<AcquiredDescription>, Vec<(RaftGroupId, Error)>), from)?;
+        let acquired = acquired.into_iter().map(|front| AcquiredRecords::of(front, &mut records));
+        Ok(AcquireOutcome { acquired: acquired.collect::<Result<_>>()?, refused })
     }
 }
 

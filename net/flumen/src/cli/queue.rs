@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum QueueCommand {
     /// Take records one by one: each is this worker's alone, and gone once it is done.
-    Take(TakeArgs),
+    Take(WorkerArgs),
     /// Show how many records of queues wait, are worked on, or are given up, and how old the oldest is.
     Stats {
         /// Only this queue.
@@ -47,7 +47,7 @@ Anything else: somebody tries again later. If the shell cannot find or execute t
 Examples:
   flumen queue take jobs --count 10
   flumen queue take jobs --exec ./resize.sh")]
-pub(crate) struct TakeArgs {
+pub(crate) struct WorkerArgs {
     /// The queue.
     pub(crate) name: String,
     /// Stop after this many records.

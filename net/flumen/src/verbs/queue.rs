@@ -2,7 +2,7 @@
 
 mod redrive;
 mod shell;
-mod take;
+mod worker;
 
 use super::ask::{Ask, now, settings};
 use super::consume;
@@ -31,7 +31,7 @@ struct Purged {
 pub(crate) fn run(command: &QueueCommand, servers: &Servers, form: Form) -> Result<Exit> {
     StallNotes::All.enable();
     match command {
-        QueueCommand::Take(args) => return take::run(args, servers, form),
+        QueueCommand::Take(args) => return worker::run(args, servers, form),
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), form)?,
         QueueCommand::Dead { name } => return dead(name, servers, form),
         QueueCommand::Redrive { name } => redrive::run(name, servers, form)?,

@@ -9,7 +9,9 @@ use crate::Coded;
 use crate::connection::Connection;
 use crate::share_session::{ENDS, ShareSession};
 use bytes::Bytes;
-use flumen_cores::{LeaveQueue, REFUSED_WAIT, SettleLent, SettleShared, ShareWish, TakenRecords, only};
+use flumen_cores::{
+    AcquiredRecords, LeaveQueue, REFUSED_WAIT, SettleLent, SettleShared, ShareAcquireParams, only,
+};
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::shares::{Rules, Share};
 use flumen_io::IoBackend;
@@ -79,7 +81,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Others get at once what the member still has.
     pub(crate) async fn end_share_session(&self, session: ShareSession) {
-        for (shard, raft_group) in session.lent_from {
+        for (shard, raft_group) in session.acquired_from {
             // If it does not get through, their time is over soon.
             let _ = self.router().ask(shard, LeaveQueue { raft_group, line: session.holder.line }).await;
         }
@@ -139,7 +141,7 @@ impl<B: IoBackend> Connection<B> {
         session.turn = session.turn.wrapping_add(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
         let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
-        let wish = ShareWish {
+        let wish = ShareAcquireParams {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
             raft_groups: in_turn(by_shard, session.turn),
@@ -151,19 +153,22 @@ impl<B: IoBackend> Connection<B> {
             self.router().wait_for_any(&wish, Duration::ZERO).await;
         }
         let is_whole = !names.is_empty() && names.len() == session.partitions.len();
-        let found =
-            self.router().take_shared(&wish, if is_whole { wait_of(request) } else { Duration::ZERO }).await;
-        let is_refused = found.taken.is_empty() && !(is_whole && found.refused.is_empty());
-        let bytes = found.taken.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
+        let found = self
+            .router()
+            .acquire_shared(&wish, if is_whole { wait_of(request) } else { Duration::ZERO })
+            .await;
+        let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
+        let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
         self.note_owners(wish.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
             self.figures().refused(&error);
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
         }
-        for TakenRecords { raft_group, lent, records } in found.taken {
-            session.lent_from.extend(self.share_place(names[&raft_group]));
+        for AcquiredRecords { raft_group, acquired, records } in found.acquired {
+            session.acquired_from.extend(self.share_place(names[&raft_group]));
             let part = reply.part(names[&raft_group]);
-            part.acquired = lent.iter().map(|lent| (lent.first..lent.end, lent.deliveries)).collect();
+            part.acquired =
+                acquired.iter().map(|acquired| (acquired.first..acquired.end, acquired.deliveries)).collect();
             part.records = records;
         }
         // Clients ask again at once, whatever they were told.

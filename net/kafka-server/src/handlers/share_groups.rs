@@ -149,7 +149,7 @@ impl<B: IoBackend> Connection<B> {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {
                 Ok(Ok(Some(QueueStanding { counts, first, .. }))) => {
-                    let lag = signed(counts.ready + counts.lent + counts.waiting + counts.dead);
+                    let lag = signed(counts.ready + counts.acquired + counts.waiting + counts.dead);
                     PartitionOffset { start: signed(first.0), lag, ..unknown }
                 }
                 Ok(Err(error)) => {

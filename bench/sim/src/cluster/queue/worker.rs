@@ -58,7 +58,7 @@ impl Worker {
         while !scene.is_over() {
             if self.held.is_empty() {
                 let records_max = self.chance.skewed(1, 12);
-                self.take(records_max as i32).await;
+                self.acquire(records_max as i32).await;
                 continue;
             }
             scene.backend.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
@@ -82,20 +82,20 @@ impl Worker {
 
     /// Does all that there is to do now.
     pub(super) async fn accept_all(&mut self) {
-        self.take(100).await;
+        self.acquire(100).await;
         while !self.held.is_empty() && !self.queue.scene.book.is_broken() {
             self.say(self.held.len(), Word::Accept).await;
-            self.take(100).await;
+            self.acquire(100).await;
         }
     }
 
     /// Takes records and dies; whether one of them comes to its successor, from the same leader and long before its time is over.
     pub(super) async fn hands_on(&mut self) -> bool {
-        self.take(1).await;
+        self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
         self.hang_up();
         self.queue.scene.backend.sleep(LOCK / 10).await;
-        self.take(1).await;
+        self.acquire(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
         let is_early = self.now() < had.asked_at.plus(LOCK);
         self.say(self.held.len(), Word::Accept).await;
@@ -107,7 +107,7 @@ impl Worker {
     }
 
     fn hang_up(&mut self) {
-        self.held.drain(..).for_each(|one| self.queue.loans.borrow_mut().let_go(&one));
+        self.held.drain(..).for_each(|one| self.queue.acquisitions.borrow_mut().released(&one));
         self.guide.hang_up();
         (self.epoch, self.sessions) = (0, self.sessions + 1);
     }
@@ -129,7 +129,7 @@ impl Worker {
         (Some(GroupId(StrBytes::from_static_str(QUEUE))), Some(member.into()), self.epoch - 1)
     }
 
-    async fn take(&mut self, records_max: i32) {
+    async fn acquire(&mut self, records_max: i32) {
         if self.epoch == 0 {
             self.term = self.term_now().await;
         }
@@ -143,7 +143,7 @@ impl Worker {
             self.guide.ask(Api::ShareFetch, &request.with_topics(vec![topic])).await;
         let part = answer.and_then(|mut answer| answer.responses.pop()?.partitions.pop());
         if part.is_none() {
-            queue.loans.borrow_mut().unanswered();
+            queue.acquisitions.borrow_mut().unanswered();
         }
         let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
             return self.look_elsewhere().await;
@@ -151,7 +151,7 @@ impl Worker {
         if part.acquired_records.is_empty() {
             return;
         }
-        queue.scene.lender.set(self.guide.node());
+        queue.scene.queue_leader.set(self.guide.node());
         let (term, batches) =
             (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
         for run in part.acquired_records {
@@ -159,7 +159,7 @@ impl Worker {
                 let delivery =
                     Delivery { worker: self.number, offset, count: run.delivery_count as u8, term, asked_at };
                 queue.scene.whisper(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
-                queue.judge(queue.loans.borrow_mut().delivered(delivery, self.now()));
+                queue.judge(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
                 // Kafka's clients would call it a gap, and have it deleted.
                 if !Batches::new(&batches)
@@ -180,7 +180,7 @@ impl Worker {
     async fn say(&mut self, count: usize, word: Word) {
         let (queue, said_at, spoken) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
         if word != Word::Renew {
-            self.held.drain(..count).for_each(|one| queue.loans.borrow_mut().let_go(&one));
+            self.held.drain(..count).for_each(|one| queue.acquisitions.borrow_mut().released(&one));
         }
         let said = spoken.iter().map(|one| {
             let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![word as i8]);
@@ -197,14 +197,18 @@ impl Worker {
         if code == Some(Code::NotLent.kafka()) {
             return;
         }
-        spoken.iter().for_each(|one| queue.loans.borrow_mut().said(one, word));
+        spoken.iter().for_each(|one| queue.acquisitions.borrow_mut().acknowledge_sent(one, word));
         if code != Some(codes::NONE) {
             return self.look_elsewhere().await;
         }
-        spoken.iter().for_each(|one| queue.loans.borrow_mut().granted(one, word, said_at, self.now()));
+        spoken.iter().for_each(|one| {
+            queue.acquisitions.borrow_mut().acknowledge_succeeded(one, word, said_at, self.now())
+        });
         if word != Word::Renew && !self.held.is_empty() {
             match self.term_now().await == self.term {
-                true => self.held.iter().for_each(|one| queue.loans.borrow_mut().marked(one, self.now())),
+                true => {
+                    self.held.iter().for_each(|one| queue.acquisitions.borrow_mut().marked(one, self.now()))
+                }
                 false => self.hang_up(),
             }
         }

@@ -3,7 +3,7 @@
 
 use crate::connection::Connection;
 use crate::share_session::ShareSession;
-use flumen_cores::ShareWish;
+use flumen_cores::ShareAcquireParams;
 use flumen_engine::shares::{Share, Start, Terms};
 use flumen_io::IoBackend;
 use flumen_kafka::share::SharePartition;
@@ -27,7 +27,7 @@ impl<B: IoBackend> Connection<B> {
             .first_added_partition(topic)
             .is_some_and(|first| i64::from(number) >= i64::from(first.0))
         {
-            let open = ShareWish {
+            let open = ShareAcquireParams {
                 share: Share {
                     name: name.into(),
                     terms: Terms { start: Start::Earliest, ..session.group.terms() },
@@ -38,7 +38,8 @@ impl<B: IoBackend> Connection<B> {
                 bytes_max: 0,
                 whole_batches: false,
             };
-            if let Some((_, error)) = self.router().take_shared(&open, Duration::ZERO).await.refused.pop() {
+            if let Some((_, error)) = self.router().acquire_shared(&open, Duration::ZERO).await.refused.pop()
+            {
                 return Err(error);
             }
         }

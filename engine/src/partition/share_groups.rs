@@ -8,7 +8,9 @@ use crate::groups::Now;
 use crate::oneshot::{Giver, Taker, oneshot};
 use crate::producers::Producers;
 use crate::raft_replica::Role;
-use crate::shares::{self, Command, Fate, Lending, Rules, Settle, Share, Shares, Terms, Wanted};
+use crate::shares::{
+    self, Acquisitions, Command, Fate, PartitionBounds, Rules, Settle, Share, Shares, Terms,
+};
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_log::segment::{DeletedPrefix, ReadBudget};
@@ -22,24 +24,24 @@ use std::rc::Rc;
 
 /// What a partition's checkpoint has beside its log.
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct PartitionState {
     pub(crate) producers: Producers,
     pub(crate) shares: Shares,
 }
 
-impl Machine {
-    pub(crate) fn new(producers_max: usize) -> Machine {
-        Machine { producers: Producers::new(producers_max), shares: Shares::default() }
+impl PartitionState {
+    pub(crate) fn new(producers_max: usize) -> PartitionState {
+        PartitionState { producers: Producers::new(producers_max), shares: Shares::default() }
     }
 
     /// What a checkpoint says.
-    pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<Machine> {
+    pub(crate) fn restore(bytes: &Bytes, producers_max: usize) -> Result<PartitionState> {
         let (producers, shares) = shares::split(bytes)?;
         let producers = match producers.is_empty() {
             true => Producers::new(producers_max),
             false => Producers::restore(&producers, producers_max)?,
         };
-        Ok(Machine { producers, shares })
+        Ok(PartitionState { producers, shares })
     }
 
     /// Applies a committed entry of a partition that is no batch.
@@ -55,10 +57,10 @@ impl Machine {
 
 /// The share groups of a partition.
 #[derive(Default)]
-pub(super) struct Sharing {
+pub(super) struct ShareState {
     shares: RefCell<Shares>,
     /// Of the term in which it leads.
-    lendings: RefCell<BTreeMap<Box<str>, Lending>>,
+    acquisitions: RefCell<BTreeMap<Box<str>, Acquisitions>>,
     /// As the member that took last knew them, of groups that have any.
     terms: RefCell<BTreeMap<Box<str>, Terms>>,
     /// Groups that are opened or closed by a command that is not committed yet.
@@ -67,27 +69,27 @@ pub(super) struct Sharing {
     deleted: Cell<DeletedPrefix>,
 }
 
-impl Sharing {
-    pub(super) fn new(shares: Shares) -> Sharing {
-        Sharing { shares: RefCell::new(shares), ..Sharing::default() }
+impl ShareState {
+    pub(super) fn new(shares: Shares) -> ShareState {
+        ShareState { shares: RefCell::new(shares), ..ShareState::default() }
     }
 
     /// Another replica's state takes the place of this one's.
     pub(super) fn begin_anew(&self, shares: Shares) {
         *self.shares.borrow_mut() = shares;
-        self.forget_lent();
+        self.drop_acquisitions();
     }
 
     /// Another leader lends, or this one begins anew.
-    pub(super) fn forget_lent(&self) {
-        drop((self.lendings.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
+    pub(super) fn drop_acquisitions(&self) {
+        drop((self.acquisitions.take(), self.terms.take(), self.changing.take(), self.deleted.take()));
     }
 }
 
 /// Tells one who waits for a command.
-struct Told(RefCell<Option<Giver<Result<()>>>>);
+struct CommitNotifier(RefCell<Option<Giver<Result<()>>>>);
 
-impl AckSink for Told {
+impl AckSink for CommitNotifier {
     fn appended(&self, _: u64, result: Result<Appended>) {
         if let Some(giver) = self.0.take() {
             giver.give(result.map(|_| ()));
@@ -107,24 +109,24 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Takes in a committed command about share groups, if it is one.
-    pub(super) fn note_shares(&self, entry: &Entry) {
+    pub(super) fn apply_share_command(&self, entry: &Entry) {
         // What this build cannot read is refused with the directory, or by the leader that would write it.
         let Ok(Some(command)) = Command::decode(&entry.data) else { return };
-        let mut lendings = self.sharing.lendings.borrow_mut();
+        let mut by_group = self.sharing.acquisitions.borrow_mut();
         match &command {
             // Of the group as it was before it began anew.
             Command::Settle(settle)
-                if lendings.get(&settle.name).is_some_and(|now| now.lent_to() < settle.lent_to) =>
+                if by_group.get(&settle.name).is_some_and(|now| now.acquired_to() < settle.acquired_to) =>
             {
-                lendings.remove(&settle.name);
+                by_group.remove(&settle.name);
             }
             Command::Settle(settle) => {
-                lendings.get_mut(&settle.name).into_iter().for_each(|lending| lending.note(settle));
+                by_group.get_mut(&settle.name).into_iter().for_each(|acquisitions| acquisitions.note(settle));
             }
-            Command::Open { name, takes, .. } if self.has_share(name, *takes) => {}
-            Command::Open { name, .. } => drop(lendings.remove(name)),
+            Command::Open { name, deletes_acknowledged: takes, .. } if self.has_share(name, *takes) => {}
+            Command::Open { name, .. } => drop(by_group.remove(name)),
             Command::Close { name } => {
-                drop((lendings.remove(name), self.sharing.terms.borrow_mut().remove(name)))
+                drop((by_group.remove(name), self.sharing.terms.borrow_mut().remove(name)))
             }
         }
         self.sharing.shares.borrow_mut().apply(&command);
@@ -139,9 +141,10 @@ impl<B: IoBackend> Partition<B> {
     /// [`Code::LimitReached`] of one too many, and what a produce would answer.
     pub(crate) fn propose_share(&self, name: &str, command: &Command) -> Result<Taker<Result<()>>> {
         let (shares, mut changing) = (self.sharing.shares.borrow(), self.sharing.changing.borrow_mut());
-        let readers = shares.iter().filter(|(_, ledger)| !ledger.takes()).map(|(name, _)| name);
+        let readers =
+            shares.iter().filter(|(_, ledger)| !ledger.deletes_acknowledged()).map(|(name, _)| name);
         let others = readers.chain(changing.iter().map(|name| &**name)).filter(|other| *other != name);
-        if matches!(command, Command::Open { takes: false, .. })
+        if matches!(command, Command::Open { deletes_acknowledged: false, .. })
             && BTreeSet::from_iter(others).len() >= SHARE_GROUPS_PER_PARTITION_MAX
         {
             let message = format!(
@@ -158,7 +161,7 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// These are a share group's terms from now on.
-    pub fn note_terms(&self, share: &Share) {
+    pub fn set_share_terms(&self, share: &Share) {
         let mut terms = self.sharing.terms.borrow_mut();
         if terms.get(&share.name).copied().unwrap_or_default() != share.terms
             && self.has_share(&share.name, false)
@@ -173,9 +176,10 @@ impl<B: IoBackend> Partition<B> {
     }
 
     /// Where the log start shall be by what is settled.
-    pub(crate) fn settled_to(&self) -> Offset {
+    pub(crate) fn acknowledged_to(&self) -> Offset {
         let shares = self.sharing.shares.borrow();
-        let takes = shares.iter().filter(|(_, ledger)| ledger.takes() && self.settings().is_queue());
+        let takes =
+            shares.iter().filter(|(_, ledger)| ledger.deletes_acknowledged() && self.settings().is_queue());
         takes.map(|(_, ledger)| ledger.start()).min().unwrap_or_default()
     }
 
@@ -222,11 +226,11 @@ impl<B: IoBackend> Partition<B> {
     ///
     /// # Errors
     /// As [`Partition::readable_end`].
-    pub(crate) fn with_lending<T>(
+    pub(crate) fn with_acquisitions<T>(
         &self,
         share: &str,
         now: Now,
-        look: impl FnOnce(&mut Lending, &Wanted, &Rules) -> T,
+        access: impl FnOnce(&mut Acquisitions, &PartitionBounds, &Rules) -> T,
     ) -> Result<Option<T>> {
         self.check_open()?;
         let end = self.readable_end()?;
@@ -235,24 +239,24 @@ impl<B: IoBackend> Partition<B> {
         }
         let shares = self.sharing.shares.borrow();
         let Some(ledger) = shares.get(share) else { return Ok(None) };
-        let mut lendings = self.sharing.lendings.borrow_mut();
-        if !lendings.contains_key(share) {
-            lendings.insert(share.into(), Lending::new(ledger));
+        let mut by_group = self.sharing.acquisitions.borrow_mut();
+        if !by_group.contains_key(share) {
+            by_group.insert(share.into(), Acquisitions::new(ledger));
         }
-        let lending = lendings.get_mut(share).expect("it was just made");
-        let wanted = Wanted { log_start: self.log_start(), end, start: ledger.start(), now };
+        let acquisitions = by_group.get_mut(share).expect("it was just made");
+        let bounds = PartitionBounds { log_start: self.log_start(), end, start: ledger.start(), now };
         let settings = self.settings();
         let terms = self.sharing.terms.borrow().get(share).copied().unwrap_or_default();
         // Also where the topic is no queue any more: it may become one again, and then deletes what was given up.
-        let rules = Rules::of(&terms, ledger.takes().then_some(&settings));
-        Ok(Some(look(lending, &wanted, &rules)))
+        let rules = Rules::of(&terms, ledger.deletes_acknowledged().then_some(&settings));
+        Ok(Some(access(acquisitions, &bounds, &rules)))
     }
 
     /// Puts what becomes of records into the log. Whoever waits for it is told when it is committed, and all before it.
-    pub(crate) fn propose_fates(
+    pub(crate) fn propose_states(
         &self,
         share: &str,
-        fates: Vec<(Range<Offset>, Fate)>,
+        states: Vec<(Range<Offset>, Fate)>,
     ) -> Result<Taker<Result<()>>> {
         // They were decided for the group as it is, and would be applied to the one that takes its place.
         if self.sharing.changing.borrow().contains(share) {
@@ -261,14 +265,14 @@ impl<B: IoBackend> Partition<B> {
                 format!("{share} begins anew: its records are lent again"),
             ));
         }
-        let mut lendings = self.sharing.lendings.borrow_mut();
-        let lending = lendings.get_mut(share).ok_or_else(|| no_share(share))?;
-        let (lent_to, log_start) = (lending.lent_to(), self.log_start());
-        let settle = Settle { name: share.into(), lent_to, log_start, fates };
+        let mut by_group = self.sharing.acquisitions.borrow_mut();
+        let acquisitions = by_group.get_mut(share).ok_or_else(|| unknown_share_group(share))?;
+        let (lent_to, log_start) = (acquisitions.acquired_to(), self.log_start());
+        let settle = Settle { name: share.into(), acquired_to: lent_to, log_start, fates: states };
         let command = Command::Settle(settle);
         let taker = self.propose_awaited(command.encode())?;
         if let Command::Settle(settle) = &command {
-            lending.leaving(&settle.fates);
+            acquisitions.leaving(&settle.fates);
         }
         Ok(taker)
     }
@@ -277,7 +281,7 @@ impl<B: IoBackend> Partition<B> {
     fn propose_awaited(&self, command: Bytes) -> Result<Taker<Result<()>>> {
         let place = self.propose_command(command)?;
         let (giver, taker) = oneshot();
-        let ack = Ack { sink: Rc::new(Told(RefCell::new(Some(giver)))), slot: 0 };
+        let ack = Ack { sink: Rc::new(CommitNotifier(RefCell::new(Some(giver)))), slot: 0 };
         let nothing = Appended { base_offset: Offset(0), append_time: None, log_start: Offset(0) };
         self.waiting.append(place, nothing, (Acks::Leader, ack));
         Ok(taker)
@@ -285,6 +289,6 @@ impl<B: IoBackend> Partition<B> {
 }
 
 /// The refusal of a share group that is not there.
-pub(crate) fn no_share(name: &str) -> Error {
+pub(crate) fn unknown_share_group(name: &str) -> Error {
     Error::new(Code::UnknownSubscription, format!("nobody has taken anything in the name of {name} yet"))
 }

@@ -16,7 +16,7 @@ const AT_ONCE: UnixMillis = UnixMillis(0);
 /// So often delivered, a record is lent alone.
 const ALONE_AFTER: u8 = 2;
 /// So long a record may be held in all, however often that is renewed: it holds up the deletion of all behind it.
-const HELD_MOST: Duration = Duration::from_secs(12 * 3600);
+const HELD_MAX: Duration = Duration::from_secs(12 * 3600);
 /// The window moves past at most this many ranges of records whose dead letters are unwritten. Each range is in every checkpoint.
 pub(super) const DEAD_RANGES_MAX: usize = 5_000;
 
@@ -37,7 +37,7 @@ pub struct Holder {
 
 /// Records that were lent to somebody.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lent {
+pub struct Acquired {
     /// The first.
     pub first: Offset,
     /// The one behind the last.
@@ -46,7 +46,7 @@ pub struct Lent {
     pub deliveries: u8,
 }
 
-impl Lent {
+impl Acquired {
     /// Whether it is lent alone, since it may be what ends its workers.
     pub fn is_alone(&self) -> bool {
         self.deliveries > ALONE_AFTER
@@ -70,7 +70,7 @@ pub enum Verdict {
 
 /// What there is to lend.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct PartitionBounds {
     /// Records below are deleted.
     pub log_start: Offset,
     /// The end of what can be read.
@@ -87,7 +87,7 @@ pub struct Counts {
     /// Nobody has them.
     pub ready: u64,
     /// Workers have them.
-    pub lent: u64,
+    pub acquired: u64,
     /// They wait for the time of their next delivery.
     pub waiting: u64,
     /// They wait for their dead letters to be written.
@@ -100,7 +100,7 @@ enum Slot {
         deliveries: u8,
         due: UnixMillis,
     },
-    Lent {
+    Acquired {
         holder: Holder,
         since: Mono,
         until: Mono,
@@ -124,7 +124,7 @@ impl Slot {
 
 /// See the head of this file.
 #[derive(Clone, Debug)]
-pub struct Lending {
+pub struct Acquisitions {
     /// All that was lent once and is not settled.
     slots: RangeMap<Offset, Slot>,
     /// From here on nothing was ever lent.
@@ -133,19 +133,19 @@ pub struct Lending {
     young: Option<(Offset, UnixMillis)>,
 }
 
-impl Lending {
+impl Acquisitions {
     /// Begins with what is durable.
-    pub fn new(ledger: &Ledger) -> Lending {
-        let (next, mut slots) = (ledger.lent_to(), RangeMap::new());
-        let lent = ledger.start()..next;
-        if lent.start < lent.end {
+    pub fn new(ledger: &Ledger) -> Acquisitions {
+        let (next, mut slots) = (ledger.acquired_to(), RangeMap::new());
+        let acquired = ledger.start()..next;
+        if acquired.start < acquired.end {
             // Somebody had them, and may have done something with them.
             let unknown = Slot::Free { deliveries: 1, due: AT_ONCE };
-            ledger.runs().gaps(&lent).for_each(|gap| slots.insert(gap, unknown));
+            ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
-        let mut lending = Lending { slots, next, young: None };
-        ledger.runs().iter().for_each(|(range, fate)| lending.put(range.clone(), *fate));
-        lending
+        let mut acquisitions = Acquisitions { slots, next, young: None };
+        ledger.runs().iter().for_each(|(range, fate)| acquisitions.put(range.clone(), *fate));
+        acquisitions
     }
 
     fn put(&mut self, range: Range<Offset>, fate: Fate) {
@@ -157,25 +157,25 @@ impl Lending {
     }
 
     /// The end of what was ever lent.
-    pub fn lent_to(&self) -> Offset {
+    pub fn acquired_to(&self) -> Offset {
         self.next
     }
 
     /// The first record that can be lent now.
-    pub fn first_free(&self, wanted: &Wanted, rules: &Rules) -> Option<Offset> {
+    pub fn first_free(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<Offset> {
         let returned = self.slots.iter().find(|(range, slot)| {
-            range.end > wanted.log_start && range.start < wanted.end && slot.is_free(wanted.now.wall)
+            range.end > bounds.log_start && range.start < bounds.end && slot.is_free(bounds.now.wall)
         });
         let fresh = || {
-            let next = self.next.max(wanted.log_start);
-            (next < self.fresh_end(wanted, rules)).then_some(next)
+            let next = self.next.max(bounds.log_start);
+            (next < self.fresh_end(bounds, rules)).then_some(next)
         };
-        returned.map(|(range, _)| range.start.max(wanted.log_start)).or_else(fresh)
+        returned.map(|(range, _)| range.start.max(bounds.log_start)).or_else(fresh)
     }
 
-    fn fresh_end(&self, wanted: &Wanted, rules: &Rules) -> Offset {
-        let end = self.delayed(wanted, rules).map_or(wanted.end, |(first, _)| first);
-        end.min(self.window_start().max(wanted.start).max(wanted.log_start).plus(rules.window))
+    fn fresh_end(&self, bounds: &PartitionBounds, rules: &Rules) -> Offset {
+        let end = self.delayed(bounds, rules).map_or(bounds.end, |(first, _)| first);
+        end.min(self.window_start().max(bounds.start).max(bounds.log_start).plus(rules.window))
     }
 
     /// The first record that workers still have to process. A dead letter that cannot be written must not stall them.
@@ -188,8 +188,8 @@ impl Lending {
 
     /// Moves past offsets that have no record, however many. Returns the fates to commit; none if earlier records have not been
     /// acquired yet, because the share group was reset in the meantime.
-    pub fn skip_gap(&mut self, gap: Range<Offset>, wanted: &Wanted) -> Vec<(Range<Offset>, Fate)> {
-        if gap.start > self.next.max(wanted.log_start) {
+    pub fn skip_gap(&mut self, gap: Range<Offset>, bounds: &PartitionBounds) -> Vec<(Range<Offset>, Fate)> {
+        if gap.start > self.next.max(bounds.log_start) {
             return Vec::new();
         }
         self.next = self.next.max(gap.end);
@@ -200,23 +200,23 @@ impl Lending {
     pub fn note_times(
         &mut self,
         batches: impl Iterator<Item = (Range<Offset>, UnixMillis)>,
-        wanted: &Wanted,
+        bounds: &PartitionBounds,
         rules: &Rules,
     ) {
         if rules.delay_ms > 0 {
             // The log start can be in the middle of a batch.
-            let next = self.next.max(wanted.log_start);
+            let next = self.next.max(bounds.log_start);
             let mut fresh = batches.filter(|(offsets, _)| offsets.end > next);
-            let young = fresh.find(|(_, time)| later(*time, rules.delay_ms) > wanted.now.wall);
+            let young = fresh.find(|(_, time)| later(*time, rules.delay_ms) > bounds.now.wall);
             self.young = young.map(|(offsets, time)| (offsets.start.max(next), time)).or(self.young);
         }
     }
 
     /// From where on records are known to wait for their first delivery, and until when.
-    fn delayed(&self, wanted: &Wanted, rules: &Rules) -> Option<(Offset, UnixMillis)> {
-        let (first, time) = self.young.filter(|(first, _)| *first >= self.next.max(wanted.log_start))?;
+    fn delayed(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<(Offset, UnixMillis)> {
+        let (first, time) = self.young.filter(|(first, _)| *first >= self.next.max(bounds.log_start))?;
         let due = later(time, rules.delay_ms);
-        (rules.delay_ms > 0 && due > wanted.now.wall).then_some((first, due))
+        (rules.delay_ms > 0 && due > bounds.now.wall).then_some((first, due))
     }
 
     /// Whether a record would be lent alone.
@@ -228,61 +228,67 @@ impl Lending {
     ///
     /// # Errors
     /// [`Code::NotLent`].
-    pub fn check_held(&self, member: Member, range: &Range<Offset>, wanted: &Wanted) -> Result<()> {
-        let open = range.start.max(wanted.start).max(wanted.log_start)..range.end;
-        let is_own = |slot: &Slot| matches!(slot, Slot::Lent { holder, .. } if holder.member == member);
+    pub fn check_held(&self, member: Member, range: &Range<Offset>, bounds: &PartitionBounds) -> Result<()> {
+        let open = range.start.max(bounds.start).max(bounds.log_start)..range.end;
+        let is_own = |slot: &Slot| matches!(slot, Slot::Acquired { holder, .. } if holder.member == member);
         let is_held = open.is_empty()
             || (self.slots.gaps(&open).next().is_none()
                 && self.slots.overlapping(&open).all(|(_, slot)| is_own(slot)));
-        if is_held { Ok(()) } else { Err(not_lent(range)) }
+        if is_held { Ok(()) } else { Err(not_acquired(range)) }
     }
 
     /// Lends what is free of some records to a worker, `records_max` at most. What has come back twice is lent alone: it may be
     /// what ends its workers, and must not take others along.
-    pub fn lend(
+    pub fn acquire(
         &mut self,
         holder: Holder,
         within: Range<Offset>,
         records_max: u64,
-        wanted: &Wanted,
+        bounds: &PartitionBounds,
         rules: &Rules,
-    ) -> Vec<Lent> {
-        let (mut left, mut lent): (u64, Vec<Lent>) = (records_max, Vec::new());
-        for (range, deliveries) in self.free(within, wanted, rules) {
+    ) -> Vec<Acquired> {
+        let (mut left, mut acquired): (u64, Vec<Acquired>) = (records_max, Vec::new());
+        for (range, deliveries) in self.free(within, bounds, rules) {
             let is_alone = deliveries >= ALONE_AFTER;
-            if left == 0 || (is_alone && !lent.is_empty()) {
+            if left == 0 || (is_alone && !acquired.is_empty()) {
                 break;
             }
             let end = range.end.min(range.start.plus(if is_alone { 1 } else { left }));
             left -= end.0 - range.start.0;
-            lent.push(Lent { first: range.start, end, deliveries: deliveries.saturating_add(1) });
+            acquired.push(Acquired { first: range.start, end, deliveries: deliveries.saturating_add(1) });
             if is_alone {
                 break;
             }
         }
-        let (since, until) = (wanted.now.mono, wanted.now.mono.plus(rules.lock));
-        for &Lent { first, end, deliveries } in &lent {
-            self.slots.insert(first..end, Slot::Lent { holder, since, until, lock: rules.lock, deliveries });
+        let (since, until) = (bounds.now.mono, bounds.now.mono.plus(rules.lock));
+        for &Acquired { first, end, deliveries } in &acquired {
+            self.slots
+                .insert(first..end, Slot::Acquired { holder, since, until, lock: rules.lock, deliveries });
             self.next = self.next.max(end);
         }
-        lent
+        acquired
     }
 
     /// What can be lent now of some records, with its deliveries so far.
-    fn free(&self, within: Range<Offset>, wanted: &Wanted, rules: &Rules) -> Vec<(Range<Offset>, u8)> {
-        let from = within.start.max(wanted.log_start);
+    fn free(
+        &self,
+        within: Range<Offset>,
+        bounds: &PartitionBounds,
+        rules: &Rules,
+    ) -> Vec<(Range<Offset>, u8)> {
+        let from = within.start.max(bounds.log_start);
         // Behind a gap it would never be known what has become of the records in it.
-        if from >= within.end || from > self.next.max(wanted.log_start) {
+        if from >= within.end || from > self.next.max(bounds.log_start) {
             return Vec::new();
         }
         let inner = from..within.end;
         let returned = self.slots.overlapping(&inner).filter_map(|(range, slot)| match slot {
-            Slot::Free { deliveries, .. } if slot.is_free(wanted.now.wall) => {
+            Slot::Free { deliveries, .. } if slot.is_free(bounds.now.wall) => {
                 Some((range.start.max(from)..range.end.min(inner.end), *deliveries))
             }
             _ => None,
         });
-        let fresh = self.next.max(from)..inner.end.min(self.fresh_end(wanted, rules));
+        let fresh = self.next.max(from)..inner.end.min(self.fresh_end(bounds, rules));
         returned.chain(Some((fresh, 0))).filter(|(range, _)| range.start < range.end).collect()
     }
 
@@ -302,18 +308,18 @@ impl Lending {
         let mut renewed = Vec::new();
         for (range, verdict) in spoken.iter().filter(|(range, _)| !range.is_empty()) {
             if range.end > self.next {
-                return Err(not_lent(range));
+                return Err(not_acquired(range));
             }
             for (known, slot) in self.slots.overlapping(range) {
                 let part = known.start.max(range.start)..known.end.min(range.end);
                 match (*slot, verdict) {
-                    (Slot::Lent { holder, since, lock, deliveries, .. }, Verdict::Renew)
+                    (Slot::Acquired { holder, since, lock, deliveries, .. }, Verdict::Renew)
                         if holder.member == member =>
                     {
-                        let until = now.mono.plus(lock).min(since.plus(HELD_MOST));
-                        renewed.push((part, Slot::Lent { holder, since, until, lock, deliveries }));
+                        let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
+                        renewed.push((part, Slot::Acquired { holder, since, until, lock, deliveries }));
                     }
-                    (Slot::Lent { holder, deliveries, .. }, _) if holder.member == member => {
+                    (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
                         fates.push((part, fate(*verdict, deliveries, rules, now.wall)));
                     }
                     (Slot::Free { deliveries, .. }, Verdict::Accept | Verdict::Reject) => {
@@ -324,7 +330,7 @@ impl Lending {
                     | (Slot::Leaving(Fate::Dead { .. }) | Slot::Dead { .. }, Verdict::Reject)
                     | (Slot::Leaving(_) | Slot::Dead { .. } | Slot::Free { .. }, Verdict::Release(_))
                     | (Slot::Leaving(_) | Slot::Dead { .. } | Slot::Free { .. }, Verdict::Return) => {}
-                    _ => return Err(not_lent(range)),
+                    _ => return Err(not_acquired(range)),
                 }
             }
         }
@@ -335,10 +341,10 @@ impl Lending {
     /// What becomes of the records that workers have kept for too long, or that went over a line that has ended.
     pub fn given_up(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, Fate)> {
         let fate = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
-            Slot::Lent { holder, deliveries, .. } if ended == Some(holder.line) => {
+            Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.line) => {
                 Some((range.clone(), fate(Verdict::Release(Some(0)), deliveries, rules, now.wall)))
             }
-            Slot::Lent { until, deliveries, .. } if until <= now.mono => {
+            Slot::Acquired { until, deliveries, .. } if until <= now.mono => {
                 Some((range.clone(), fate(Verdict::Release(None), deliveries, rules, now.wall)))
             }
             _ => None,
@@ -360,17 +366,17 @@ impl Lending {
     }
 
     /// When there may be more to lend, or something to give up, without anybody doing anything.
-    pub fn next_change(&self, wanted: &Wanted, rules: &Rules) -> Option<Mono> {
-        let now = wanted.now;
+    pub fn next_change(&self, bounds: &PartitionBounds, rules: &Rules) -> Option<Mono> {
+        let now = bounds.now;
         // No wait is longer than a request's, and a time may be any that a producer has named.
         let at =
-            |due: UnixMillis| now.mono.plus(Duration::from_millis(due.0.abs_diff(now.wall.0)).min(HELD_MOST));
+            |due: UnixMillis| now.mono.plus(Duration::from_millis(due.0.abs_diff(now.wall.0)).min(HELD_MAX));
         let turn = |slot: &Slot| match slot {
-            Slot::Lent { until, .. } => Some(*until),
+            Slot::Acquired { until, .. } => Some(*until),
             Slot::Free { due, .. } if *due > now.wall => Some(at(*due)),
             _ => None,
         };
-        let delayed = self.delayed(wanted, rules).map(|(_, due)| at(due));
+        let delayed = self.delayed(bounds, rules).map(|(_, due)| at(due));
         self.slots.iter().filter_map(|(_, slot)| turn(slot)).chain(delayed).min()
     }
 
@@ -390,19 +396,19 @@ impl Lending {
     }
 
     /// How many records are where; `end` is that of what can be read.
-    pub fn counts(&self, wanted: &Wanted, rules: &Rules) -> Counts {
-        let fresh = wanted.end.0.saturating_sub(self.next.max(wanted.log_start).0);
+    pub fn counts(&self, bounds: &PartitionBounds, rules: &Rules) -> Counts {
+        let fresh = bounds.end.0.saturating_sub(self.next.max(bounds.log_start).0);
         let waiting =
-            self.delayed(wanted, rules).map_or(0, |(first, _)| wanted.end.0.saturating_sub(first.0));
+            self.delayed(bounds, rules).map_or(0, |(first, _)| bounds.end.0.saturating_sub(first.0));
         let mut counts = Counts { ready: fresh - waiting, waiting, ..Counts::default() };
         for (range, slot) in self.slots.iter() {
             let place = match slot {
-                slot if slot.is_free(wanted.now.wall) => &mut counts.ready,
+                slot if slot.is_free(bounds.now.wall) => &mut counts.ready,
                 Slot::Free { .. } => &mut counts.waiting,
-                Slot::Lent { .. } | Slot::Leaving(_) => &mut counts.lent,
+                Slot::Acquired { .. } | Slot::Leaving(_) => &mut counts.acquired,
                 Slot::Dead { .. } => &mut counts.dead,
             };
-            *place += range.end.0.saturating_sub(range.start.max(wanted.log_start).0);
+            *place += range.end.0.saturating_sub(range.start.max(bounds.log_start).0);
         }
         counts
     }
@@ -429,7 +435,7 @@ fn later(time: UnixMillis, ms: u64) -> UnixMillis {
     UnixMillis(time.0.saturating_add_unsigned(ms))
 }
 
-fn not_lent(range: &Range<Offset>) -> Error {
+fn not_acquired(range: &Range<Offset>) -> Error {
     let message = format!(
         "of the records {} to {} some are not lent to this worker any more: others may have them by now",
         range.start,

@@ -1,8 +1,8 @@
 //! What workers and admins ask of a partition's share groups: records are lent here, and settled in the partition's own log.
 
 use super::Shard;
-use crate::partition::{Partition, no_share};
-use crate::shares::{Command, Counts, Holder, Lent, Member, Rules, Share, Start, Terms, Verdict};
+use crate::partition::{Partition, unknown_share_group};
+use crate::shares::{Acquired, Command, Counts, Holder, Member, Rules, Share, Start, Terms, Verdict};
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -14,13 +14,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// What a record takes, about: who wants few of them gets no long read.
-const RECORD_BYTES_USUAL: usize = 4096;
+const RECORD_BYTES_ESTIMATE: usize = 4096;
 /// How often one who waits for the journal looks whether the disk is full.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How much a worker wants.
 #[derive(Clone, Copy, Debug)]
-pub struct Appetite {
+pub struct AcquireLimits {
     /// The most records. With 0 it is only told whether there are any.
     pub records_max: u32,
     /// The most bytes; a first batch may exceed it.
@@ -28,25 +28,25 @@ pub struct Appetite {
     /// It takes the rest of the last batch too, which travels anyway.
     pub whole_batches: bool,
     /// It has records of another partition already: nothing is for it that is too large, or comes alone.
-    pub has_some: bool,
+    pub has_records: bool,
 }
 
-impl Appetite {
+impl AcquireLimits {
     /// What is left of it after these records, if anything.
-    pub fn after(self, lent: &[Lent], records: &[Bytes]) -> Option<Appetite> {
-        let count: u64 = lent.iter().map(|lent| lent.end.0 - lent.first.0).sum();
+    pub fn after(self, acquired: &[Acquired], records: &[Bytes]) -> Option<AcquireLimits> {
+        let count: u64 = acquired.iter().map(|acquired| acquired.end.0 - acquired.first.0).sum();
         let records_max = u64::from(self.records_max).saturating_sub(count) as u32;
         let bytes_max = self.bytes_max.saturating_sub(records.iter().map(Bytes::len).sum());
-        let is_left = records_max > 0 && bytes_max > 0 && !lent.iter().any(Lent::is_alone);
-        is_left.then_some(Appetite { records_max, bytes_max, has_some: true, ..self })
+        let is_left = records_max > 0 && bytes_max > 0 && !acquired.iter().any(Acquired::is_alone);
+        is_left.then_some(AcquireLimits { records_max, bytes_max, has_records: true, ..self })
     }
 }
 
 /// What a worker gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub enum AcquireResult {
     /// The records that are its own for a while; and whole batches with them, and with others between.
-    Records(Vec<Lent>, Vec<Bytes>),
+    Records(Vec<Acquired>, Vec<Bytes>),
     /// Nothing is free. There may be something then, without any news of the partition.
     Nothing(Option<Mono>),
 }
@@ -101,14 +101,14 @@ impl<B: IoBackend> Shard<B> {
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
-        let open = Command::Open { name: share.name.clone(), start, takes };
+        let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged: takes };
         self.commit_of(partition, partition.propose_share(&share.name, &open)?).await
     }
 
     /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
     pub async fn wait_to_settle(&self) {
         while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
-            let _ = timeout(&self.backend, LOOK_EVERY, self.wait_room()).await;
+            let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_room()).await;
         }
     }
 
@@ -132,7 +132,8 @@ impl<B: IoBackend> Shard<B> {
             return if start > first { Err(Error::new(Code::InvalidRequest, message)) } else { Ok(()) };
         }
         let close = first.map(|_| Command::Close { name: share.into() });
-        let open = start.map(|start| Command::Open { name: share.into(), start, takes: false });
+        let open =
+            start.map(|start| Command::Open { name: share.into(), start, deletes_acknowledged: false });
         let proposed = close.iter().chain(&open).map(|command| partition.propose_share(share, command));
         match proposed.collect::<Result<Vec<_>>>()?.pop() {
             Some(last) => self.commit_of(partition, last).await,
@@ -144,26 +145,32 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::open_share`].
-    pub async fn take(
+    pub async fn acquire(
         self: &Rc<Self>,
         partition: &Rc<Partition<B>>,
         share: &Share,
         holder: Holder,
-        appetite: Appetite,
-    ) -> Result<Taken> {
+        limits: AcquireLimits,
+    ) -> Result<AcquireResult> {
         let bytes_max =
-            appetite.bytes_max.min((appetite.records_max as usize).saturating_mul(RECORD_BYTES_USUAL));
+            limits.bytes_max.min((limits.records_max as usize).saturating_mul(RECORD_BYTES_ESTIMATE));
         loop {
             self.open_share(partition, share).await?;
-            let look =
-                partition.with_lending(&share.name, self.delivery_time(), |lending, wanted, rules| {
-                    let first = lending.first_free(wanted, rules);
-                    let first = first.filter(|first| !(appetite.has_some && lending.comes_alone(*first)));
-                    first.ok_or_else(|| lending.next_change(wanted, rules))
-                })?;
-            let first = match look.ok_or_else(|| no_share(&share.name))? {
-                Err(look_again) => return Ok(Taken::Nothing(look_again)),
-                Ok(_) if appetite.records_max == 0 => return Ok(Taken::Records(Vec::new(), Vec::new())),
+            let look = partition.with_acquisitions(
+                &share.name,
+                self.delivery_time(),
+                |acquisitions, bounds, rules| {
+                    let first = acquisitions.first_free(bounds, rules);
+                    let first =
+                        first.filter(|first| !(limits.has_records && acquisitions.comes_alone(*first)));
+                    first.ok_or_else(|| acquisitions.next_change(bounds, rules))
+                },
+            )?;
+            let first = match look.ok_or_else(|| unknown_share_group(&share.name))? {
+                Err(retry_at) => return Ok(AcquireResult::Nothing(retry_at)),
+                Ok(_) if limits.records_max == 0 => {
+                    return Ok(AcquireResult::Records(Vec::new(), Vec::new()));
+                }
                 Ok(first) => first,
             };
             let records = match self.read(partition, first, bytes_max).await {
@@ -179,20 +186,22 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             }
             let bytes: usize = records.iter().map(Bytes::len).sum();
-            if bytes == 0 || (appetite.has_some && bytes > appetite.bytes_max) {
-                return Ok(Taken::Nothing(None));
+            if bytes == 0 || (limits.has_records && bytes > limits.bytes_max) {
+                return Ok(AcquireResult::Nothing(None));
             }
-            let lent =
-                partition.with_lending(&share.name, self.delivery_time(), |lending, wanted, rules| {
+            let acquired = partition.with_acquisitions(
+                &share.name,
+                self.delivery_time(),
+                |acquisitions, bounds, rules| {
                     let batches = || records.iter().flat_map(|run| Batches::new(run));
                     let times =
                         batches().map(|one| (one.base_offset()..one.next_offset(), one.max_timestamp()));
-                    lending.note_times(times, wanted, rules);
+                    acquisitions.note_times(times, bounds, rules);
                     // While it was read, others may have taken some or all of it.
-                    let first = lending.first_free(wanted, rules)?.max(first);
+                    let first = acquisitions.first_free(bounds, rules)?.max(first);
                     let (mut records_max, ends) =
-                        (u64::from(appetite.records_max), || batches().map(|one| one.next_offset()));
-                    if appetite.whole_batches {
+                        (u64::from(limits.records_max), || batches().map(|one| one.next_offset()));
+                    if limits.whole_batches {
                         let end = ends().find(|end| *end >= first.plus(records_max));
                         records_max = end.map_or(records_max, |end| end.0 - first.0);
                     }
@@ -200,13 +209,14 @@ impl<B: IoBackend> Shard<B> {
                         lock: share.terms.lock_ms.map_or(rules.lock, Duration::from_millis),
                         ..*rules
                     };
-                    Some(lending.lend(holder, first..stored.end, records_max, wanted, rules))
-                })?;
-            let lent = lent.flatten().unwrap_or_default();
-            if let (Some(first), Some(last)) = (lent.first(), lent.last()) {
+                    Some(acquisitions.acquire(holder, first..stored.end, records_max, bounds, rules))
+                },
+            )?;
+            let acquired = acquired.flatten().unwrap_or_default();
+            if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let records = batches_with(records, first.first..last.end);
                 self.tended.add(partition.raft_group());
-                return Ok(Taken::Records(lent, records));
+                return Ok(AcquireResult::Records(acquired, records));
             }
             self.backend.yield_now().await;
         }
@@ -215,17 +225,19 @@ impl<B: IoBackend> Shard<B> {
     /// Settles offsets that have no record, as after `repair --accept-loss`: no worker could acknowledge them.
     async fn settle_gap(&self, partition: &Rc<Partition<B>>, share: &str, gap: Range<Offset>) -> Result<()> {
         self.wait_to_settle().await;
-        let fates = partition
-            .with_lending(share, self.delivery_time(), |lending, wanted, _| lending.skip_gap(gap, wanted))?;
+        let states =
+            partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
+                acquisitions.skip_gap(gap, bounds)
+            })?;
         self.tended.add(partition.raft_group());
-        self.commit_of(partition, partition.propose_fates(share, fates.unwrap_or_default())?).await
+        self.commit_of(partition, partition.propose_states(share, states.unwrap_or_default())?).await
     }
 
     /// Refuses what a worker says of records that it does not have at this moment, which [`Shard::settle_lent`] would forgive.
     ///
     /// # Errors
     /// [`Code::NotLent`], and as for a read where another one leads.
-    pub fn check_held(
+    pub fn check_acquired(
         &self,
         partition: &Partition<B>,
         share: &str,
@@ -233,10 +245,10 @@ impl<B: IoBackend> Shard<B> {
         spoken: &[(Range<Offset>, Verdict)],
     ) -> Result<()> {
         check_spoken(spoken)?;
-        let held = partition.with_lending(share, self.delivery_time(), |lending, wanted, _| {
-            spoken.iter().try_for_each(|(range, _)| lending.check_held(member, range, wanted))
+        let held = partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
+            spoken.iter().try_for_each(|(range, _)| acquisitions.check_held(member, range, bounds))
         })?;
-        held.ok_or_else(|| no_share(share))?
+        held.ok_or_else(|| unknown_share_group(share))?
     }
 
     /// Does what a worker says of records, all or nothing. Durable when this returns.
@@ -252,24 +264,25 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<()> {
         check_spoken(spoken)?;
         let now = self.delivery_time();
-        let judged = partition
-            .with_lending(share, now, |lending, _, rules| lending.judge(member, spoken, rules, now))?;
-        let fates = judged.ok_or_else(|| no_share(share))??;
+        let judged = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+            acquisitions.judge(member, spoken, rules, now)
+        })?;
+        let states = judged.ok_or_else(|| unknown_share_group(share))??;
         if spoken.iter().all(|(_, verdict)| *verdict == Verdict::Renew) {
             return Ok(());
         }
         // Without a fate it waits for what was said before.
         self.tended.add(partition.raft_group());
-        self.commit_of(partition, partition.propose_fates(share, fates)?).await
+        self.commit_of(partition, partition.propose_states(share, states)?).await
     }
 
     /// A line to a worker has ended: others get at once what went over it.
     ///
     /// # Errors
     /// As [`Shard::settle_lent`].
-    pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, line: u64) -> Result<()> {
+    pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
         for share in partition.share_names() {
-            if let Some(taker) = self.give_up(partition, &share, Some(line))? {
+            if let Some(taker) = self.give_up(partition, &share, Some(connection))? {
                 self.commit_of(partition, taker).await?;
             }
         }
@@ -283,9 +296,10 @@ impl<B: IoBackend> Shard<B> {
     /// As for a read where another one leads.
     pub fn share_counts(&self, partition: &Partition<B>, share: &str) -> Result<Option<(Counts, Offset)>> {
         let start = partition.log_start();
-        let counts = partition.with_lending(share, self.delivery_time(), |lending, wanted, rules| {
-            (lending.counts(wanted, rules), wanted.start.max(start))
-        })?;
+        let counts =
+            partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, rules| {
+                (acquisitions.counts(bounds, rules), bounds.start.max(start))
+            })?;
         if self.has_share(partition, share) {
             return Ok(counts);
         }

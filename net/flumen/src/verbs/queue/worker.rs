@@ -2,7 +2,7 @@
 //! to has ended well.
 
 use super::shell;
-use crate::cli::queue::TakeArgs;
+use crate::cli::queue::WorkerArgs;
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use crate::start::stop_on_signals;
@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout};
 /// How long a wait is before the signals are looked at.
 const WAIT: Duration = Duration::from_millis(100);
 /// The exit code of a command that gives a record up.
-const REJECTS: i32 = 100;
+const REJECT_EXIT_CODE: i32 = 100;
 
 /// Runs the verb.
-pub(crate) fn run(args: &TakeArgs, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(args: &WorkerArgs, servers: &Servers, form: Form) -> Result<Exit> {
     let stop = stop_on_signals()?;
     let topic = Ask::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &TakeArgs, servers: &Servers, form: Form) -> Result<Exit
     runtime.block_on(work(args, &client, format, &stop))
 }
 
-async fn work(args: &TakeArgs, client: &Client, format: &Format, stop: &AtomicBool) -> Result<Exit> {
+async fn work(args: &WorkerArgs, client: &Client, format: &Format, stop: &AtomicBool) -> Result<Exit> {
     // A command may take long, and what it has not begun others can do.
     let records_max = match (args.count, &args.exec) {
         (_, Some(_)) => 1,
@@ -50,13 +50,18 @@ async fn work(args: &TakeArgs, client: &Client, format: &Format, stop: &AtomicBo
     };
     let mut worker =
         client.worker(&args.name, WorkerSettings { records_max, ..WorkerSettings::default() })?;
-    let worked = take_all(args, &mut worker, format, stop).await;
+    let worked = process_all(args, &mut worker, format, stop).await;
     // Others get at once what it has not looked at.
     worker.close().await;
     worked.map(|()| Exit::Ok)
 }
 
-async fn take_all(args: &TakeArgs, worker: &mut Worker, format: &Format, stop: &AtomicBool) -> Result<()> {
+async fn process_all(
+    args: &WorkerArgs,
+    worker: &mut Worker,
+    format: &Format,
+    stop: &AtomicBool,
+) -> Result<()> {
     let (mut done, mut since) = (0, Instant::now());
     while !stop.load(Ordering::Relaxed) && args.count.is_none_or(|count| done < count) {
         let Ok(job) = timeout(WAIT, worker.next()).await else {
@@ -74,7 +79,7 @@ async fn take_all(args: &TakeArgs, worker: &mut Worker, format: &Format, stop: &
             job => job?,
         };
         match &args.exec {
-            Some(command) => give(command, job, format, worker).await?,
+            Some(command) => run_command(command, job, format, worker).await?,
             None => {
                 if !print(&job, format).await? {
                     settled(worker.put_back(job).await)?;
@@ -109,7 +114,7 @@ async fn print(job: &Job, format: &Format) -> Result<bool> {
 }
 
 /// Has a command do a record, and says what came of it.
-async fn give(command: &str, job: Job, format: &Format, worker: &Worker) -> Result<()> {
+async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) -> Result<()> {
     let mut input = Vec::new();
     match format {
         Format::Value => input.extend_from_slice(job.value.as_deref().unwrap_or_default()),
@@ -125,7 +130,7 @@ async fn give(command: &str, job: Job, format: &Format, worker: &Worker) -> Resu
     };
     settled(match ended.code() {
         Some(0) => worker.accept(job).await,
-        Some(REJECTS) => worker.reject(job).await,
+        Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
             let deliveries = job.deliveries();
             print::note(&format!("note: {place} comes again, after {deliveries} tries: {ended}"));

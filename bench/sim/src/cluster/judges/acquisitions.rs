@@ -43,7 +43,7 @@ struct Record {
 
 /// See the head of this file.
 #[derive(Debug)]
-pub(in crate::cluster) struct Loans {
+pub(in crate::cluster) struct Acquisitions {
     deliveries_max: u8,
     lock: Duration,
     acked: BTreeSet<u64>,
@@ -58,10 +58,10 @@ fn broken(promise: Promise, what: String) -> Result<(), Violation> {
     Err(Violation { promise, what })
 }
 
-impl Loans {
-    pub(in crate::cluster) fn new(deliveries_max: u8, lock: Duration) -> Loans {
+impl Acquisitions {
+    pub(in crate::cluster) fn new(deliveries_max: u8, lock: Duration) -> Acquisitions {
         let (acked, records, unanswered, firsts) = Default::default();
-        Loans { deliveries_max, lock, acked, records, unanswered, firsts }
+        Acquisitions { deliveries_max, lock, acked, records, unanswered, firsts }
     }
 
     pub(in crate::cluster) fn acked(&mut self, offsets: impl Iterator<Item = u64>) {
@@ -106,26 +106,32 @@ impl Loans {
     }
 
     /// A worker is about to speak of a record, or its connection to end: from now on others may have it.
-    pub(in crate::cluster) fn let_go(&mut self, of: &Delivery) {
+    pub(in crate::cluster) fn released(&mut self, of: &Delivery) {
         self.records.entry(of.offset).or_default().held.take_if(|(held, _)| held.worker == of.worker);
     }
 
     /// A worker has said something, and was not told that the record is not its own.
-    pub(in crate::cluster) fn said(&mut self, of: &Delivery, word: Word) {
+    pub(in crate::cluster) fn acknowledge_sent(&mut self, of: &Delivery, word: Word) {
         let record = self.records.entry(of.offset).or_default();
         record.may_be_accepted |= word == Word::Accept;
         record.may_be_rejected |= word == Word::Reject;
     }
 
     /// What it said at `said_at` is done.
-    pub(in crate::cluster) fn granted(&mut self, of: &Delivery, word: Word, said_at: Mono, now: Mono) {
+    pub(in crate::cluster) fn acknowledge_succeeded(
+        &mut self,
+        of: &Delivery,
+        word: Word,
+        sent_at: Mono,
+        now: Mono,
+    ) {
         let record = self.records.entry(of.offset).or_default();
         match word {
             Word::Accept | Word::Reject => _ = record.settled_at.get_or_insert(now),
             Word::Release => record.counted = record.counted.max((of.count, now)),
             Word::Renew => {
                 let own = record.held.as_mut().filter(|(held, _)| held.worker == of.worker);
-                own.into_iter().for_each(|(_, until)| *until = said_at.plus(self.lock));
+                own.into_iter().for_each(|(_, until)| *until = sent_at.plus(self.lock));
             }
         }
     }
@@ -168,16 +174,16 @@ mod tests {
     const FIRST: Delivery = Delivery { worker: 1, offset: 7, count: 1, term: Some(2), asked_at: Mono(10) };
     const SECOND: Delivery = Delivery { worker: 2, count: 2, asked_at: Mono(30), ..FIRST };
 
-    fn after(word: Word) -> Loans {
-        let mut loans = Loans::new(3, Duration::from_nanos(100));
-        loans.acked(7..8);
-        loans.delivered(FIRST, Mono(11)).unwrap();
+    fn after(word: Word) -> Acquisitions {
+        let mut acquisitions = Acquisitions::new(3, Duration::from_nanos(100));
+        acquisitions.acked(7..8);
+        acquisitions.delivered(FIRST, Mono(11)).unwrap();
         if word != Word::Renew {
-            loans.let_go(&FIRST);
+            acquisitions.released(&FIRST);
         }
-        loans.said(&FIRST, word);
-        loans.granted(&FIRST, word, Mono(19), Mono(20));
-        loans
+        acquisitions.acknowledge_sent(&FIRST, word);
+        acquisitions.acknowledge_succeeded(&FIRST, word, Mono(19), Mono(20));
+        acquisitions
     }
 
     #[test]
