@@ -28,7 +28,7 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     /// An entry is committed, and the log has taken it.
     fn committed(&self, entry: &Entry);
     /// Leadership may have come or gone; and entries were committed, or not.
-    fn settle(&self, role: Role, has_committed: bool);
+    fn update_role(&self, role: Role, has_committed: bool);
     /// Committed entries from one index to another without a gap, as far as they are in memory.
     fn entries(&self, range: (Index, Index), bytes_max: usize) -> Vec<Entry>;
     /// All committed entries behind this index are in memory.

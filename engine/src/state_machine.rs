@@ -233,7 +233,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         }
     }
 
-    fn settle(&self, role: Role, _: bool) {
+    fn update_role(&self, role: Role, _: bool) {
         let old = self.role.replace(role);
         if old.term() != role.term() {
             let waiters = self.waiters.take();

@@ -158,7 +158,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         match request {
             AnyRequest::Settle(request) => {
-                self.settle(request).await?;
+                self.acknowledge(request).await?;
                 Ok(reply::<SettleRequest>(correlation, &Empty))
             }
             AnyRequest::DescribeQueues(request) => {

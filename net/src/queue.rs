@@ -3,8 +3,8 @@
 use crate::connection::Connection;
 use crate::elsewhere::Place;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
-use flumen_engine::shares::{Holder, Member, Verdict as Meant};
+use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
 use flumen_model::{Code, Error, RaftGroupId, Result};
@@ -64,8 +64,8 @@ impl<B: IoBackend> Connection<B> {
                 .iter()
                 .map(|acquired| (acquired.first, acquired.end, Meant::Release(None)))
                 .collect();
-            let settle = SettleLent { raft_group, member: holder.member, spoken: unseen };
-            let _ = self.ask_leader(raft_group, settle).await;
+            let acknowledge = Acknowledge { raft_group, member: holder.member, acknowledgements: unseen };
+            let _ = self.ask_leader(raft_group, acknowledge).await;
             return Err(error);
         }
         let acquired: Vec<_> = acquired
@@ -83,11 +83,16 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// What a worker says of its records.
-    pub(crate) async fn settle(&self, request: SettleRequest) -> Result<()> {
-        let spoken = request.settlements.into_iter();
-        let spoken = spoken.map(|said| (said.first, said.end, meant(said.verdict))).collect();
-        let settle = SettleLent { raft_group: request.group, member: Member(request.worker), spoken };
-        self.ask_leader(request.group, settle).await
+    pub(crate) async fn acknowledge(&self, request: SettleRequest) -> Result<()> {
+        let acknowledgements = request.settlements.into_iter();
+        let acknowledgements = acknowledgements
+            .map(|acknowledgement| {
+                (acknowledgement.first, acknowledgement.end, engine_verdict(acknowledgement.verdict))
+            })
+            .collect();
+        let acknowledge =
+            Acknowledge { raft_group: request.group, member: Member(request.worker), acknowledgements };
+        self.ask_leader(request.group, acknowledge).await
     }
 
     /// Gives back what workers of this connection have: it is gone.
@@ -150,7 +155,7 @@ fn check_count(raft_groups: usize) -> Result<()> {
     Err(Error::new(Code::InvalidRequest, message))
 }
 
-fn meant(verdict: Verdict) -> Meant {
+fn engine_verdict(verdict: Verdict) -> Meant {
     match verdict {
         Verdict::Accept => Meant::Accept,
         Verdict::Release(after) => Meant::Release(after),

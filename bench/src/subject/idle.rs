@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// A node that stood still does first what was due meanwhile.
 const CATCH_UP: Duration = Duration::from_millis(100);
 /// After so long a node has taken back what a new connection needed only to begin.
-const SETTLE: Duration = Duration::from_secs(3);
+const CONNECTION_WARM_UP: Duration = Duration::from_secs(3);
 
 /// A node and its silent connections.
 pub struct Idle {
@@ -33,7 +33,7 @@ impl Idle {
     }
 
     /// Opens the connections that are not there.
-    fn gather(&mut self) -> Result<()> {
+    fn open_connections(&mut self) -> Result<()> {
         if self.connections == 0 || self.crowd.as_mut().is_some_and(Crowd::is_open) {
             return Ok(());
         }
@@ -42,12 +42,12 @@ impl Idle {
             self.empty_bytes = node.counters()?.resident_bytes;
         }
         self.crowd = Some(node.crowd(self.connections)?);
-        thread::sleep(SETTLE);
+        thread::sleep(CONNECTION_WARM_UP);
         Ok(())
     }
 
-    fn look(&mut self, length: Duration) -> Result<Sample> {
-        self.gather()?;
+    fn measure(&mut self, length: Duration) -> Result<Sample> {
+        self.open_connections()?;
         thread::sleep(CATCH_UP);
         let (began, before) = (Instant::now(), self.scene.node.counters()?);
         thread::sleep(length);
@@ -76,6 +76,6 @@ impl Part for Idle {
 
     fn run(&mut self, length: Duration) -> Result<Sample> {
         let scene = self.scene.clone();
-        scene.awake(|| scene.stage.counted(&self.pids(), || self.look(length)))
+        scene.awake(|| scene.stage.counted(&self.pids(), || self.measure(length)))
     }
 }

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// A new topic's partitions must all serve within this time.
-const SETTLE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks at something that is not ready yet.
 const AGAIN: Duration = Duration::from_millis(5);
 
@@ -68,18 +68,23 @@ impl NativeNode {
             let (partitions, settings) = (load.partitions, settings(load));
             connection.call(&CreateTopicRequest { name: name.to_owned(), partitions, settings })?;
         }
-        let give_up = Instant::now() + SETTLE;
+        let give_up = Instant::now() + READY_TIMEOUT;
         let topic = loop {
             match find(&mut connection, name)? {
                 Some(topic) => break topic,
                 None => pause(give_up, name)?,
             }
         };
-        self.settle(&topic.partitions, name, give_up)
+        self.wait_until_ready(&topic.partitions, name, give_up)
     }
 
     /// Asks each shard for its partitions until all of them can be described.
-    fn settle(&self, partitions: &[PartitionMetadata], name: &str, give_up: Instant) -> Result<Vec<Place>> {
+    fn wait_until_ready(
+        &self,
+        partitions: &[PartitionMetadata],
+        name: &str,
+        give_up: Instant,
+    ) -> Result<Vec<Place>> {
         let mut ends: Vec<Option<Offset>> = vec![None; partitions.len()];
         let mut shards: Vec<ShardId> = partitions.iter().map(|partition| partition.shard).collect();
         shards.sort_unstable();
@@ -92,7 +97,7 @@ impl NativeNode {
             while mine.iter().any(|at| ends[*at].is_none()) {
                 let reply = connection.call(&DescribeRequest { groups: groups.clone() })?;
                 for (at, group) in mine.iter().zip(reply.groups) {
-                    ends[*at] = described(group.error, name)?.then_some(group.high_watermark);
+                    ends[*at] = is_ready(group.error, name)?.then_some(group.high_watermark);
                 }
                 if mine.iter().any(|at| ends[*at].is_none()) {
                     pause(give_up, name)?;
@@ -134,7 +139,7 @@ impl Crowd {
 }
 
 /// Whether a group serves; an error that waiting does not heal ends the run.
-fn described(error: Option<Code>, name: &str) -> Result<bool> {
+fn is_ready(error: Option<Code>, name: &str) -> Result<bool> {
     match error {
         None => Ok(true),
         Some(code) if code.kind() == Kind::Retry => Ok(false),
@@ -151,7 +156,7 @@ fn pause(give_up: Instant, name: &str) -> Result<()> {
     if Instant::now() > give_up {
         return Err(Error::new(
             Code::Timeout,
-            format!("'{name}' does not serve after {} s", SETTLE.as_secs()),
+            format!("'{name}' does not serve after {} s", READY_TIMEOUT.as_secs()),
         ));
     }
     thread::sleep(AGAIN);

@@ -280,7 +280,7 @@ fn counters_are_read_by_name_and_may_be_fewer_but_for_the_turns() {
 
 #[test]
 fn a_partition_that_waits_is_asked_again_and_a_damaged_one_is_not() {
-    assert!(described(None, "t").unwrap());
-    assert!(!described(Some(Code::NotReady), "t").unwrap());
-    assert_eq!(described(Some(Code::Corrupt), "t").unwrap_err().code, Code::Corrupt);
+    assert!(is_ready(None, "t").unwrap());
+    assert!(!is_ready(Some(Code::NotReady), "t").unwrap());
+    assert_eq!(is_ready(Some(Code::Corrupt), "t").unwrap_err().code, Code::Corrupt);
 }

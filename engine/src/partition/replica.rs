@@ -114,7 +114,7 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         self.waiting.committed(entry, || self.wants_more_than_majority());
     }
 
-    fn settle(&self, role: Role, has_committed: bool) {
+    fn update_role(&self, role: Role, has_committed: bool) {
         let before = self.role.replace(role);
         // What was proposed in an older term may be cut off, or commit without anybody here knowing.
         if before.term() != role.term() {

@@ -9,7 +9,7 @@ use crate::oneshot::{Giver, Taker, oneshot};
 use crate::producers::Producers;
 use crate::raft_replica::Role;
 use crate::shares::{
-    self, Acquisitions, Command, Fate, PartitionBounds, Rules, Settle, Share, Shares, Terms,
+    self, Acknowledge, Acquisitions, Command, PartitionBounds, RecordState, Rules, Share, Shares, Terms,
 };
 use bytes::{Bytes, BytesMut};
 use flumen_io::IoBackend;
@@ -115,13 +115,16 @@ impl<B: IoBackend> Partition<B> {
         let mut by_group = self.sharing.acquisitions.borrow_mut();
         match &command {
             // Of the group as it was before it began anew.
-            Command::Settle(settle)
+            Command::Acknowledge(settle)
                 if by_group.get(&settle.name).is_some_and(|now| now.acquired_to() < settle.acquired_to) =>
             {
                 by_group.remove(&settle.name);
             }
-            Command::Settle(settle) => {
-                by_group.get_mut(&settle.name).into_iter().for_each(|acquisitions| acquisitions.note(settle));
+            Command::Acknowledge(settle) => {
+                by_group
+                    .get_mut(&settle.name)
+                    .into_iter()
+                    .for_each(|acquisitions| acquisitions.apply_committed(settle));
             }
             Command::Open { name, deletes_acknowledged: takes, .. } if self.has_share(name, *takes) => {}
             Command::Open { name, .. } => drop(by_group.remove(name)),
@@ -256,7 +259,7 @@ impl<B: IoBackend> Partition<B> {
     pub(crate) fn propose_states(
         &self,
         share: &str,
-        states: Vec<(Range<Offset>, Fate)>,
+        states: Vec<(Range<Offset>, RecordState)>,
     ) -> Result<Taker<Result<()>>> {
         // They were decided for the group as it is, and would be applied to the one that takes its place.
         if self.sharing.changing.borrow().contains(share) {
@@ -268,11 +271,11 @@ impl<B: IoBackend> Partition<B> {
         let mut by_group = self.sharing.acquisitions.borrow_mut();
         let acquisitions = by_group.get_mut(share).ok_or_else(|| unknown_share_group(share))?;
         let (lent_to, log_start) = (acquisitions.acquired_to(), self.log_start());
-        let settle = Settle { name: share.into(), acquired_to: lent_to, log_start, fates: states };
-        let command = Command::Settle(settle);
+        let settle = Acknowledge { name: share.into(), acquired_to: lent_to, log_start, states };
+        let command = Command::Acknowledge(settle);
         let taker = self.propose_awaited(command.encode())?;
-        if let Command::Settle(settle) = &command {
-            acquisitions.leaving(&settle.fates);
+        if let Command::Acknowledge(settle) = &command {
+            acquisitions.mark_committing(&settle.states);
         }
         Ok(taker)
     }

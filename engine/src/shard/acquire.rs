@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::partition::{Partition, unknown_share_group};
-use crate::shares::{Acquired, Command, Counts, Holder, Member, Rules, Share, Start, Terms, Verdict};
+use crate::shares::{AcknowledgeType, Acquired, Command, Counts, Holder, Member, Rules, Share, Start, Terms};
 use bytes::Bytes;
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
@@ -97,7 +97,7 @@ impl<B: IoBackend> Shard<B> {
                 Box::pin(self.offset_for_time(partition, time)).await?.offset.unwrap_or(end)
             }
         };
-        self.wait_to_settle().await;
+        self.wait_to_acknowledge().await;
         if self.has_share(partition, &share.name) {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
-    pub async fn wait_to_settle(&self) {
+    pub async fn wait_to_acknowledge(&self) {
         while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
             let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_room()).await;
         }
@@ -123,7 +123,7 @@ impl<B: IoBackend> Shard<B> {
         share: &str,
         start: Option<Offset>,
     ) -> Result<()> {
-        self.wait_to_settle().await;
+        self.wait_to_acknowledge().await;
         let first = self.share_counts(partition, share)?.map(|(_, first)| first);
         if self.is_owner(partition, share) {
             let message = format!(
@@ -182,7 +182,7 @@ impl<B: IoBackend> Shard<B> {
             let stored = contiguous_offsets(&records);
             let gap_end = if stored.is_empty() { partition.gap_end(first) } else { stored.start };
             if gap_end > first.max(partition.log_start()) {
-                self.settle_gap(partition, &share.name, first..gap_end).await?;
+                self.acknowledge_gap(partition, &share.name, first..gap_end).await?;
                 continue;
             }
             let bytes: usize = records.iter().map(Bytes::len).sum();
@@ -223,8 +223,13 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Settles offsets that have no record, as after `repair --accept-loss`: no worker could acknowledge them.
-    async fn settle_gap(&self, partition: &Rc<Partition<B>>, share: &str, gap: Range<Offset>) -> Result<()> {
-        self.wait_to_settle().await;
+    async fn acknowledge_gap(
+        &self,
+        partition: &Rc<Partition<B>>,
+        share: &str,
+        gap: Range<Offset>,
+    ) -> Result<()> {
+        self.wait_to_acknowledge().await;
         let states =
             partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
                 acquisitions.skip_gap(gap, bounds)
@@ -242,11 +247,11 @@ impl<B: IoBackend> Shard<B> {
         partition: &Partition<B>,
         share: &str,
         member: Member,
-        spoken: &[(Range<Offset>, Verdict)],
+        acknowledgements: &[(Range<Offset>, AcknowledgeType)],
     ) -> Result<()> {
-        check_spoken(spoken)?;
+        check_acknowledgements(acknowledgements)?;
         let held = partition.with_acquisitions(share, self.delivery_time(), |acquisitions, bounds, _| {
-            spoken.iter().try_for_each(|(range, _)| acquisitions.check_held(member, range, bounds))
+            acknowledgements.iter().try_for_each(|(range, _)| acquisitions.check_held(member, range, bounds))
         })?;
         held.ok_or_else(|| unknown_share_group(share))?
     }
@@ -255,20 +260,20 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::NotLent`] when others have some of them by now, and what a produce would answer.
-    pub async fn settle_lent(
+    pub async fn acknowledge(
         &self,
         partition: &Rc<Partition<B>>,
         share: &str,
         member: Member,
-        spoken: &[(Range<Offset>, Verdict)],
+        acknowledgements: &[(Range<Offset>, AcknowledgeType)],
     ) -> Result<()> {
-        check_spoken(spoken)?;
+        check_acknowledgements(acknowledgements)?;
         let now = self.delivery_time();
         let judged = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
-            acquisitions.judge(member, spoken, rules, now)
+            acquisitions.resolve_acknowledgements(member, acknowledgements, rules, now)
         })?;
         let states = judged.ok_or_else(|| unknown_share_group(share))??;
-        if spoken.iter().all(|(_, verdict)| *verdict == Verdict::Renew) {
+        if acknowledgements.iter().all(|(_, verdict)| *verdict == AcknowledgeType::Renew) {
             return Ok(());
         }
         // Without a fate it waits for what was said before.
@@ -309,10 +314,10 @@ impl<B: IoBackend> Shard<B> {
 }
 
 /// One request says one thing of a record, and of no more records than can be lent.
-fn check_spoken(spoken: &[(Range<Offset>, Verdict)]) -> Result<()> {
-    let is_in_order = spoken.iter().all(|(range, _)| range.start < range.end)
-        && spoken.windows(2).all(|two| two[0].0.end <= two[1].0.start);
-    if is_in_order && spoken.len() as u64 <= SHARE_WINDOW_RECORDS {
+fn check_acknowledgements(acknowledgements: &[(Range<Offset>, AcknowledgeType)]) -> Result<()> {
+    let is_in_order = acknowledgements.iter().all(|(range, _)| range.start < range.end)
+        && acknowledgements.windows(2).all(|two| two[0].0.end <= two[1].0.start);
+    if is_in_order && acknowledgements.len() as u64 <= SHARE_WINDOW_RECORDS {
         return Ok(());
     }
     let message = format!(

@@ -238,7 +238,7 @@ impl<B: IoBackend> Shard<B> {
             timed.offers_at = now_ticks + OFFER_EVERY_TICKS;
             self.offer(replica, false);
         }
-        self.settle(replica, false);
+        self.refresh_role(replica, false);
         true
     }
 

@@ -235,7 +235,7 @@ impl<B: IoBackend> Shard<B> {
         let partition = Rc::new(Partition::new(log, driver, machine, birth.settings.clone()));
         partition.set_replicas(birth.replicas.clone());
         self.partitions.borrow_mut().insert(birth.raft_group, partition.clone());
-        self.settle(&*partition, false);
+        self.refresh_role(&*partition, false);
         self.mark(&*partition);
         partition
     }

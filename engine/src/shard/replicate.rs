@@ -49,7 +49,7 @@ impl<B: IoBackend> Shard<B> {
                     self.tell(replica, (from, term));
                 }
             }
-            self.settle(replica, false);
+            self.refresh_role(replica, false);
             self.mark(replica);
         });
     }
@@ -229,7 +229,7 @@ impl<B: IoBackend> Shard<B> {
         let has_committed = !entries.is_empty();
         entries.clear();
         *self.committed.borrow_mut() = entries;
-        self.settle(replica, has_committed);
+        self.refresh_role(replica, has_committed);
         if let Some(to) = log_start {
             self.log_start_moved(log, to);
         }
@@ -239,7 +239,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Leadership may have come or gone: the group looks what that means for its clients, and others are told.
-    pub(super) fn settle(&self, replica: &dyn RaftReplica<B>, has_committed: bool) {
+    pub(super) fn refresh_role(&self, replica: &dyn RaftReplica<B>, has_committed: bool) {
         let (role, leader) = {
             let driver = replica.driver().borrow();
             let state = replica.log().state();
@@ -253,7 +253,7 @@ impl<B: IoBackend> Shard<B> {
                 .map_or(here, |driver| (driver.leader().unwrap_or(ReplicaId::NONE), driver.term()));
             (Role::of(driver.as_ref(), replica.log()), leader)
         };
-        replica.settle(role, has_committed);
+        replica.update_role(role, has_committed);
         if replica.told().get() != leader {
             self.tell(replica, leader);
         }

@@ -5,7 +5,7 @@ use super::Shard;
 use crate::groups::Now;
 use crate::oneshot::Taker;
 use crate::partition::{Partition, move_log_start_command};
-use crate::shares::{Fate, Reason};
+use crate::shares::{DeadLetterReason, RecordState};
 use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
@@ -52,7 +52,7 @@ pub struct Dead<B: IoBackend> {
     /// How often they were delivered.
     pub deliveries: u8,
     /// Why they are given up.
-    pub reason: Reason,
+    pub reason: DeadLetterReason,
 }
 
 impl<B: IoBackend> Shard<B> {
@@ -81,7 +81,7 @@ impl<B: IoBackend> Shard<B> {
     ) -> Result<Option<Taker<Result<()>>>> {
         let now = self.delivery_time();
         let fates = partition
-            .with_acquisitions(share, now, |lending, _, rules| lending.given_up(ended, rules, now))?;
+            .with_acquisitions(share, now, |lending, _, rules| lending.expired(ended, rules, now))?;
         match fates.filter(|fates| !fates.is_empty()) {
             Some(fates) => partition.propose_states(share, fates).map(Some),
             None => Ok(None),
@@ -212,7 +212,7 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// As [`Shard::settle_lent`].
     pub async fn bury(&self, dead: &Dead<B>, to: Offset) -> Result<()> {
-        let fates = vec![(dead.range.start..to.min(dead.range.end), Fate::Settled)];
+        let fates = vec![(dead.range.start..to.min(dead.range.end), RecordState::Acknowledged)];
         let partition = &dead.partition;
         self.commit_of(partition, partition.propose_states(&dead.share, fates)?).await
     }

@@ -10,9 +10,9 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
-pub use acquisitions::{Acquired, Acquisitions, Counts, Holder, Member, PartitionBounds, Verdict};
-pub use command::{Command, Settle};
-pub use ledger::{Fate, Ledger, Reason};
+pub use acquisitions::{AcknowledgeType, Acquired, Acquisitions, Counts, Holder, Member, PartitionBounds};
+pub use command::{Acknowledge, Command};
+pub use ledger::{DeadLetterReason, Ledger, RecordState};
 pub use snapshot::{join, split};
 pub use terms::{Rules, Share, Start, Terms};
 
@@ -54,9 +54,9 @@ impl Shares {
                     self.ledgers.insert(name.clone(), Ledger::new(*start, *deletes_acknowledged));
                 }
             }
-            Command::Settle(settle) => {
-                if let Some(ledger) = self.ledgers.get_mut(&settle.name) {
-                    ledger.settle(settle);
+            Command::Acknowledge(acknowledge) => {
+                if let Some(ledger) = self.ledgers.get_mut(&acknowledge.name) {
+                    ledger.acknowledge(acknowledge);
                 }
             }
             Command::Close { name } => drop(self.ledgers.remove(name)),

@@ -21,9 +21,9 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyAnswer)> {
     }
     pairs! {
         Append Fetch Hurry OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers HandOver Describe
-        GroupImage MissingRecords Acquire SettleLent LeaveQueue CountQueues
+        GroupImage MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared SettleShared CountShared ResetShared Survey Elect Seize Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
+        AcquireShared AcknowledgeShared CountShared ResetShared Survey Elect Seize Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
         OutOfSync
     }
 }

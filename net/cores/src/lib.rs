@@ -29,7 +29,7 @@ pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
 pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-pub use queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
+pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
     DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,
@@ -37,4 +37,6 @@ pub use request::{
     OffsetsByTime, Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};
-pub use share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared, ShareAcquireParams};
+pub use share::{
+    AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
+};

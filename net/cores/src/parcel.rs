@@ -144,11 +144,11 @@ kinds! {
     12 GroupImage;
     13 MissingRecords;
     14 Acquire;
-    15 SettleLent;
+    15 Acknowledge;
     16 LeaveQueue;
     17 CountQueues;
     18 AcquireShared;
-    19 SettleShared;
+    19 AcknowledgeShared;
     20 CountShared;
     21 ResetShared;
     22 Survey;

@@ -4,7 +4,7 @@ use crate::fetching::Ticket;
 use crate::request::Hurry;
 use crate::router::Router;
 use bytes::Bytes;
-use flumen_engine::shares::{Acquired, Counts, Holder, Member, Verdict};
+use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, select2};
 use flumen_model::{NodeId, Offset, RaftGroupId, Result, ShardId, UnixMillis};
@@ -44,18 +44,18 @@ pub struct AcquiredRecords {
 
 /// Says what has become of records, all or nothing. Answered when that is durable.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct SettleLent {
+pub struct Acknowledge {
     /// The partition.
     pub raft_group: RaftGroupId,
     /// Who has them.
     pub member: Member,
     /// The first offset, the one behind the last, and what is said of them.
-    pub spoken: Vec<(Offset, Offset, Verdict)>,
+    pub acknowledgements: Vec<(Offset, Offset, AcknowledgeType)>,
 }
 
-impl SettleLent {
-    pub(crate) fn ranges(&self) -> Vec<(Range<Offset>, Verdict)> {
-        self.spoken.iter().map(|&(first, end, verdict)| (first..end, verdict)).collect()
+impl Acknowledge {
+    pub(crate) fn ranges(&self) -> Vec<(Range<Offset>, AcknowledgeType)> {
+        self.acknowledgements.iter().map(|&(first, end, verdict)| (first..end, verdict)).collect()
     }
 }
 

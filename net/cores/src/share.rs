@@ -1,7 +1,7 @@
 //! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
 
 use crate::nodes::is_passing;
-use crate::queue::{Acquire, AcquiredRecords, QueueStanding, SettleLent};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStanding};
 use crate::request::{Hurry, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
@@ -35,11 +35,11 @@ pub struct AcquireOutcome {
 
 /// As [`SettleLent`], and as strict as Kafka: only of what the member has at this moment.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct SettleShared {
+pub struct AcknowledgeShared {
     /// In whose name.
     pub share: Box<str>,
     /// What is said.
-    pub settle: SettleLent,
+    pub acknowledge: Acknowledge,
 }
 
 /// Asks how a share group stands in partitions; answered with none where it has not begun.

@@ -3,7 +3,7 @@
 
 use crate::Coded;
 use flumen_engine::groups::ShareGroup;
-use flumen_engine::shares::{Holder, Member, Verdict};
+use flumen_engine::shares::{AcknowledgeType, Holder, Member};
 use flumen_io::Mono;
 use flumen_kafka::codes;
 use flumen_kafka::share::{Acknowledgement, SharePartition, ShareRequest};
@@ -59,7 +59,9 @@ impl ShareSessions {
         let key = (request.group.clone(), request.member.clone());
         match (request.epoch, self.all.get(&key)) {
             (BEGINS, _) if !is_fetch => return Err(codes::INVALID_SHARE_SESSION_EPOCH),
-            (BEGINS, _) if request.partitions.values().any(|said| !said.is_empty()) => {
+            (BEGINS, _)
+                if request.partitions.values().any(|acknowledgements| !acknowledgements.is_empty()) =>
+            {
                 return Err(codes::INVALID_REQUEST);
             }
             (BEGINS, _) | (ENDS, Some(_)) => {}
@@ -133,10 +135,13 @@ impl ShareSession {
     ///
     /// # Errors
     /// [`Code::InvalidRequest`] says what is wrong with it.
-    pub(crate) fn meant(&self, said: &[Acknowledgement]) -> Result<Vec<(Offset, Offset, Verdict)>> {
+    pub(crate) fn verdicts(
+        &self,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<Vec<(Offset, Offset, AcknowledgeType)>> {
         let wrong = |what| Err(Error::new(Code::InvalidRequest, what));
-        let mut runs: Vec<(Offset, Offset, Verdict)> = Vec::new();
-        for Acknowledgement { first, last, types } in said {
+        let mut runs: Vec<(Offset, Offset, AcknowledgeType)> = Vec::new();
+        for Acknowledgement { first, last, types } in acknowledgements {
             if !(0..=*last).contains(first) {
                 return wrong("an acknowledgement names its first offset, then its last");
             }
@@ -147,10 +152,10 @@ impl ShareSession {
             for kind in types {
                 let verdict = match kind {
                     // A gap: there was no record to do.
-                    0 | 1 => Verdict::Accept,
-                    2 => Verdict::Release(None),
-                    3 => Verdict::Reject,
-                    4 if self.group.may_renew() => Verdict::Renew,
+                    0 | 1 => AcknowledgeType::Accept,
+                    2 => AcknowledgeType::Release(None),
+                    3 => AcknowledgeType::Reject,
+                    4 if self.group.may_renew() => AcknowledgeType::Renew,
                     4 => {
                         return Err(Error::new(
                             Code::NotLent,

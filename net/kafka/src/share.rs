@@ -77,12 +77,16 @@ impl ShareRequest {
         for _ in 0..reader.count(18)?.unwrap_or(0) {
             let topic = TopicId(reader.uuid()?);
             for _ in 0..reader.count_of(6, 48)?.unwrap_or(0) {
-                let said = request.partitions.entry((topic, reader.i32()?)).or_default();
+                let acknowledgements = request.partitions.entry((topic, reader.i32()?)).or_default();
                 for _ in 0..reader.count(18)?.unwrap_or(0) {
                     let (first, last) = (reader.i64()?, reader.i64()?);
                     // Each may become a run of its own.
                     let count = reader.count_of(1, 32)?.unwrap_or(0);
-                    said.push(Acknowledgement { first, last, types: reader.take(count)?.to_vec() });
+                    acknowledgements.push(Acknowledgement {
+                        first,
+                        last,
+                        types: reader.take(count)?.to_vec(),
+                    });
                     reader.skip_tags()?;
                 }
                 reader.skip_tags()?;

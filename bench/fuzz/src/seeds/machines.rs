@@ -11,7 +11,7 @@ use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
 };
 use flumen_engine::producers::{BatchSequence, Producers};
-use flumen_engine::shares::{self, Fate, Reason, Settle, Shares};
+use flumen_engine::shares::{self, Acknowledge, DeadLetterReason, RecordState, Shares};
 use flumen_log::{CorruptRange, RaftGroupState};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
@@ -232,20 +232,20 @@ fn checkpoints() -> Vec<Seed> {
 fn queues() -> Vec<Seed> {
     let run = |first, end| Offset(first)..Offset(end);
     let fates = vec![
-        (run(4, 6), Fate::Settled),
-        (run(6, 7), Fate::Waits { deliveries: 2, due: UnixMillis(5) }),
-        (run(8, 9), Fate::Dead { deliveries: 5, reason: Reason::UsedUp }),
+        (run(4, 6), RecordState::Acknowledged),
+        (run(6, 7), RecordState::Released { deliveries: 2, due: UnixMillis(5) }),
+        (run(8, 9), RecordState::Dead { deliveries: 5, reason: DeadLetterReason::DeliveryLimit }),
     ];
     let name: Box<str> = "jobs".into();
     let commands = [
         ("open", shares::Command::Open { name: name.clone(), start: Offset(3), deletes_acknowledged: true }),
         (
             "settle",
-            shares::Command::Settle(Settle {
+            shares::Command::Acknowledge(Acknowledge {
                 name: name.clone(),
                 acquired_to: Offset(9),
                 log_start: Offset(0),
-                fates,
+                states: fates,
             }),
         ),
         ("close", shares::Command::Close { name }),

@@ -142,7 +142,7 @@ impl Queue {
         let mut last = Worker::new(self, scene.plan.workers);
         let hand_on = async |guide: &mut Guide| {
             self.produce(guide, 1, 1).await?;
-            last.hands_on().await.then_some(())
+            last.redelivers_after_disconnect().await.then_some(())
         };
         insist(scene, QUEUE, (Promise::Heals, "frees nothing at once that a dead worker had"), hand_on).await;
         let empty = async |guide: &mut Guide| {

@@ -2,7 +2,7 @@
 //! what the ledger says: all that was lent is free again then, and may come a second time. Nothing is decided here for good:
 //! fates are planned, committed as a command, and noted when that has happened.
 
-use super::{Fate, Ledger, Reason, Rules, Settle};
+use super::{Acknowledge, DeadLetterReason, Ledger, RecordState, Rules};
 use crate::groups::Now;
 use flumen_model::{Code, Error, Mono, Offset, Result, UnixMillis};
 use rangemap::RangeMap;
@@ -55,7 +55,7 @@ impl Acquired {
 
 /// What a worker says of records.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// They are done.
     Accept,
     /// Somebody shall try again, after so many milliseconds or when the topic says.
@@ -109,10 +109,10 @@ enum Slot {
         deliveries: u8,
     },
     /// This is on its way into the log.
-    Leaving(Fate),
+    Committing(RecordState),
     Dead {
         deliveries: u8,
-        reason: Reason,
+        reason: DeadLetterReason,
     },
 }
 
@@ -144,15 +144,19 @@ impl Acquisitions {
             ledger.runs().gaps(&acquired).for_each(|gap| slots.insert(gap, unknown));
         }
         let mut acquisitions = Acquisitions { slots, next, young: None };
-        ledger.runs().iter().for_each(|(range, fate)| acquisitions.put(range.clone(), *fate));
+        ledger.runs().iter().for_each(|(range, state)| acquisitions.put(range.clone(), *state));
         acquisitions
     }
 
-    fn put(&mut self, range: Range<Offset>, fate: Fate) {
-        match fate {
-            Fate::Settled => self.slots.remove(range),
-            Fate::Waits { deliveries, due } => self.slots.insert(range, Slot::Free { deliveries, due }),
-            Fate::Dead { deliveries, reason } => self.slots.insert(range, Slot::Dead { deliveries, reason }),
+    fn put(&mut self, range: Range<Offset>, state: RecordState) {
+        match state {
+            RecordState::Acknowledged => self.slots.remove(range),
+            RecordState::Released { deliveries, due } => {
+                self.slots.insert(range, Slot::Free { deliveries, due })
+            }
+            RecordState::Dead { deliveries, reason } => {
+                self.slots.insert(range, Slot::Dead { deliveries, reason })
+            }
         }
     }
 
@@ -188,12 +192,16 @@ impl Acquisitions {
 
     /// Moves past offsets that have no record, however many. Returns the fates to commit; none if earlier records have not been
     /// acquired yet, because the share group was reset in the meantime.
-    pub fn skip_gap(&mut self, gap: Range<Offset>, bounds: &PartitionBounds) -> Vec<(Range<Offset>, Fate)> {
+    pub fn skip_gap(
+        &mut self,
+        gap: Range<Offset>,
+        bounds: &PartitionBounds,
+    ) -> Vec<(Range<Offset>, RecordState)> {
         if gap.start > self.next.max(bounds.log_start) {
             return Vec::new();
         }
         self.next = self.next.max(gap.end);
-        vec![(gap, Fate::Settled)]
+        vec![(gap, RecordState::Acknowledged)]
     }
 
     /// Learns the times of batches, each with its offsets: nothing is lent from the first one on that must wait yet.
@@ -297,71 +305,80 @@ impl Acquisitions {
     ///
     /// # Errors
     /// [`Code::NotLent`] when somebody else has one of them, or nobody ever had.
-    pub fn judge(
+    pub fn resolve_acknowledgements(
         &mut self,
         member: Member,
-        spoken: &[(Range<Offset>, Verdict)],
+        acknowledgements: &[(Range<Offset>, AcknowledgeType)],
         rules: &Rules,
         now: Now,
-    ) -> Result<Vec<(Range<Offset>, Fate)>> {
-        let mut fates = Vec::new();
+    ) -> Result<Vec<(Range<Offset>, RecordState)>> {
+        let mut states = Vec::new();
         let mut renewed = Vec::new();
-        for (range, verdict) in spoken.iter().filter(|(range, _)| !range.is_empty()) {
+        for (range, ack_type) in acknowledgements.iter().filter(|(range, _)| !range.is_empty()) {
             if range.end > self.next {
                 return Err(not_acquired(range));
             }
             for (known, slot) in self.slots.overlapping(range) {
                 let part = known.start.max(range.start)..known.end.min(range.end);
-                match (*slot, verdict) {
-                    (Slot::Acquired { holder, since, lock, deliveries, .. }, Verdict::Renew)
+                match (*slot, ack_type) {
+                    (Slot::Acquired { holder, since, lock, deliveries, .. }, AcknowledgeType::Renew)
                         if holder.member == member =>
                     {
                         let until = now.mono.plus(lock).min(since.plus(HELD_MAX));
                         renewed.push((part, Slot::Acquired { holder, since, until, lock, deliveries }));
                     }
                     (Slot::Acquired { holder, deliveries, .. }, _) if holder.member == member => {
-                        fates.push((part, fate(*verdict, deliveries, rules, now.wall)));
+                        states.push((part, state(*ack_type, deliveries, rules, now.wall)));
                     }
-                    (Slot::Free { deliveries, .. }, Verdict::Accept | Verdict::Reject) => {
-                        fates.push((part, fate(*verdict, deliveries, rules, now.wall)));
+                    (Slot::Free { deliveries, .. }, AcknowledgeType::Accept | AcknowledgeType::Reject) => {
+                        states.push((part, state(*ack_type, deliveries, rules, now.wall)));
                     }
                     // It was said before, and the answer may have been lost.
-                    (Slot::Leaving(Fate::Settled), _)
-                    | (Slot::Leaving(Fate::Dead { .. }) | Slot::Dead { .. }, Verdict::Reject)
-                    | (Slot::Leaving(_) | Slot::Dead { .. } | Slot::Free { .. }, Verdict::Release(_))
-                    | (Slot::Leaving(_) | Slot::Dead { .. } | Slot::Free { .. }, Verdict::Return) => {}
+                    (Slot::Committing(RecordState::Acknowledged), _)
+                    | (
+                        Slot::Committing(RecordState::Dead { .. }) | Slot::Dead { .. },
+                        AcknowledgeType::Reject,
+                    )
+                    | (
+                        Slot::Committing(_) | Slot::Dead { .. } | Slot::Free { .. },
+                        AcknowledgeType::Release(_),
+                    )
+                    | (
+                        Slot::Committing(_) | Slot::Dead { .. } | Slot::Free { .. },
+                        AcknowledgeType::Return,
+                    ) => {}
                     _ => return Err(not_acquired(range)),
                 }
             }
         }
         renewed.into_iter().for_each(|(range, slot)| self.slots.insert(range, slot));
-        Ok(fates)
+        Ok(states)
     }
 
     /// What becomes of the records that workers have kept for too long, or that went over a line that has ended.
-    pub fn given_up(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, Fate)> {
-        let fate = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
+    pub fn expired(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, RecordState)> {
+        let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
             Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.line) => {
-                Some((range.clone(), fate(Verdict::Release(Some(0)), deliveries, rules, now.wall)))
+                Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
             Slot::Acquired { until, deliveries, .. } if until <= now.mono => {
-                Some((range.clone(), fate(Verdict::Release(None), deliveries, rules, now.wall)))
+                Some((range.clone(), state(AcknowledgeType::Release(None), deliveries, rules, now.wall)))
             }
             _ => None,
         };
-        self.slots.iter().filter_map(fate).collect()
+        self.slots.iter().filter_map(state).collect()
     }
 
     /// These fates are on their way into the log: until then nobody gets the records.
-    pub fn leaving(&mut self, fates: &[(Range<Offset>, Fate)]) {
-        fates.iter().for_each(|(range, fate)| self.slots.insert(range.clone(), Slot::Leaving(*fate)));
+    pub fn mark_committing(&mut self, states: &[(Range<Offset>, RecordState)]) {
+        states.iter().for_each(|(range, state)| self.slots.insert(range.clone(), Slot::Committing(*state)));
     }
 
     /// Fates are committed.
-    pub fn note(&mut self, settle: &Settle) {
-        settle.fates.iter().for_each(|(range, fate)| self.put(range.clone(), *fate));
-        if settle.log_start > Offset(0) {
-            self.slots.remove(Offset(0)..settle.log_start);
+    pub fn apply_committed(&mut self, acknowledge: &Acknowledge) {
+        acknowledge.states.iter().for_each(|(range, state)| self.put(range.clone(), *state));
+        if acknowledge.log_start > Offset(0) {
+            self.slots.remove(Offset(0)..acknowledge.log_start);
         }
     }
 
@@ -381,7 +398,7 @@ impl Acquisitions {
     }
 
     /// The first records at or after `from` that wait for their dead letters.
-    pub fn dead(&self, from: Offset) -> Option<(Range<Offset>, u8, Reason)> {
+    pub fn dead(&self, from: Offset) -> Option<(Range<Offset>, u8, DeadLetterReason)> {
         self.slots.iter().find_map(|(range, slot)| match slot {
             Slot::Dead { deliveries, reason } if range.end > from => {
                 Some((range.start.max(from)..range.end, *deliveries, *reason))
@@ -405,7 +422,7 @@ impl Acquisitions {
             let place = match slot {
                 slot if slot.is_free(bounds.now.wall) => &mut counts.ready,
                 Slot::Free { .. } => &mut counts.waiting,
-                Slot::Acquired { .. } | Slot::Leaving(_) => &mut counts.acquired,
+                Slot::Acquired { .. } | Slot::Committing(_) => &mut counts.acquired,
                 Slot::Dead { .. } => &mut counts.dead,
             };
             *place += range.end.0.saturating_sub(range.start.max(bounds.log_start).0);
@@ -415,20 +432,24 @@ impl Acquisitions {
 }
 
 /// What a verdict makes of records that were delivered so often.
-fn fate(verdict: Verdict, deliveries: u8, rules: &Rules, now: UnixMillis) -> Fate {
-    let given_up = |reason| if rules.has_letters { Fate::Dead { deliveries, reason } } else { Fate::Settled };
-    let after = match verdict {
-        Verdict::Accept => return Fate::Settled,
-        Verdict::Reject => return given_up(Reason::Rejected),
-        Verdict::Return => return Fate::Waits { deliveries: deliveries.saturating_sub(1), due: AT_ONCE },
-        _ if deliveries >= rules.deliveries_max => return given_up(Reason::UsedUp),
-        Verdict::Release(Some(after)) => u64::from(after),
-        Verdict::Release(None) | Verdict::Renew => {
+fn state(ack_type: AcknowledgeType, deliveries: u8, rules: &Rules, now: UnixMillis) -> RecordState {
+    let given_up = |reason| {
+        if rules.has_letters { RecordState::Dead { deliveries, reason } } else { RecordState::Acknowledged }
+    };
+    let after = match ack_type {
+        AcknowledgeType::Accept => return RecordState::Acknowledged,
+        AcknowledgeType::Reject => return given_up(DeadLetterReason::Rejected),
+        AcknowledgeType::Return => {
+            return RecordState::Released { deliveries: deliveries.saturating_sub(1), due: AT_ONCE };
+        }
+        _ if deliveries >= rules.deliveries_max => return given_up(DeadLetterReason::DeliveryLimit),
+        AcknowledgeType::Release(Some(after)) => u64::from(after),
+        AcknowledgeType::Release(None) | AcknowledgeType::Renew => {
             let doubled = rules.retry_ms.saturating_mul(1 << u32::from(deliveries.clamp(1, 32) - 1));
             doubled.min(RETRY_MS_MAX.max(rules.retry_ms))
         }
     };
-    Fate::Waits { deliveries, due: if after == 0 { AT_ONCE } else { later(now, after) } }
+    RecordState::Released { deliveries, due: if after == 0 { AT_ONCE } else { later(now, after) } }
 }
 
 fn later(time: UnixMillis, ms: u64) -> UnixMillis {

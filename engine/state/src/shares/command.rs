@@ -1,6 +1,6 @@
 //! A partition's commands about its share groups, and their bytes; see `FORMAT.md` beside the crate.
 
-use super::{Fate, Reason};
+use super::{DeadLetterReason, RecordState};
 use crate::metadata::flat::{Reader, Reading, put_count, put_head, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result, UnixMillis};
@@ -24,7 +24,7 @@ pub enum Command {
         deletes_acknowledged: bool,
     },
     /// Says what has become of records.
-    Settle(Settle),
+    Acknowledge(Acknowledge),
     /// Forgets a group.
     Close {
         /// Its name.
@@ -34,7 +34,7 @@ pub enum Command {
 
 /// What has become of records of a share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settle {
+pub struct Acknowledge {
     /// The group.
     pub name: Box<str>,
     /// The end of what was ever lent.
@@ -42,7 +42,7 @@ pub struct Settle {
     /// Records below are deleted, which settles them.
     pub log_start: Offset,
     /// The records and their fates; later ones count.
-    pub fates: Vec<(Range<Offset>, Fate)>,
+    pub states: Vec<(Range<Offset>, RecordState)>,
 }
 
 impl Command {
@@ -56,12 +56,12 @@ impl Command {
                 out.put_u64_le(start.0);
                 out.put_u8(u8::from(*deletes_acknowledged));
             }
-            Command::Settle(settle) => {
+            Command::Acknowledge(acknowledge) => {
                 put_head(&mut out, 4, 1);
-                put_string(&mut out, &settle.name);
-                out.put_u64_le(settle.acquired_to.0);
-                out.put_u64_le(settle.log_start.0);
-                put_runs(&mut out, settle.fates.iter().map(|(range, fate)| (range, fate)));
+                put_string(&mut out, &acknowledge.name);
+                out.put_u64_le(acknowledge.acquired_to.0);
+                out.put_u64_le(acknowledge.log_start.0);
+                put_runs(&mut out, acknowledge.states.iter().map(|(range, state)| (range, state)));
             }
             Command::Close { name } => {
                 put_head(&mut out, 5, 1);
@@ -83,11 +83,11 @@ impl Command {
                 start: Offset(reader.u64()?),
                 deletes_acknowledged: read_flag(&mut reader)?,
             },
-            (4, 1) => Command::Settle(Settle {
+            (4, 1) => Command::Acknowledge(Acknowledge {
                 name: reader.string()?.into(),
                 acquired_to: Offset(reader.u64()?),
                 log_start: Offset(reader.u64()?),
-                fates: read_runs(&mut reader)?,
+                states: read_runs(&mut reader)?,
             }),
             (5, 1) => Command::Close { name: reader.string()?.into() },
             (kind @ 3..=5, version) => return Err(reader.unsupported(kind, version)),
@@ -107,11 +107,11 @@ pub(super) fn read_flag(reader: &mut Reader<'_>) -> Result<bool> {
 
 pub(super) fn put_runs<'a>(
     out: &mut BytesMut,
-    runs: impl ExactSizeIterator<Item = (&'a Range<Offset>, &'a Fate)>,
+    runs: impl ExactSizeIterator<Item = (&'a Range<Offset>, &'a RecordState)>,
 ) {
     put_count(out, runs.len());
-    for (range, fate) in runs {
-        let (number, deliveries, due) = written(*fate);
+    for (range, state) in runs {
+        let (number, deliveries, due) = written(*state);
         out.put_u64_le(range.start.0);
         out.put_u64_le(range.end.0);
         out.put_u8(number);
@@ -121,35 +121,39 @@ pub(super) fn put_runs<'a>(
 }
 
 /// A fate's number, its deliveries and its time.
-fn written(fate: Fate) -> (u8, u8, UnixMillis) {
-    match fate {
-        Fate::Settled => (0, 0, UnixMillis(0)),
-        Fate::Waits { deliveries, due } => (1, deliveries, due),
-        Fate::Dead { deliveries, reason: Reason::Rejected } => (2, deliveries, UnixMillis(0)),
-        Fate::Dead { deliveries, reason: Reason::UsedUp } => (3, deliveries, UnixMillis(0)),
+fn written(state: RecordState) -> (u8, u8, UnixMillis) {
+    match state {
+        RecordState::Acknowledged => (0, 0, UnixMillis(0)),
+        RecordState::Released { deliveries, due } => (1, deliveries, due),
+        RecordState::Dead { deliveries, reason: DeadLetterReason::Rejected } => {
+            (2, deliveries, UnixMillis(0))
+        }
+        RecordState::Dead { deliveries, reason: DeadLetterReason::DeliveryLimit } => {
+            (3, deliveries, UnixMillis(0))
+        }
     }
 }
 
-pub(super) fn read_runs(reader: &mut Reader<'_>) -> Result<Vec<(Range<Offset>, Fate)>> {
+pub(super) fn read_runs(reader: &mut Reader<'_>) -> Result<Vec<(Range<Offset>, RecordState)>> {
     let count = reader.count(RUN_BYTES)?;
     (0..count).map(|_| read_run(reader)).collect()
 }
 
-fn read_run(reader: &mut Reader<'_>) -> Result<(Range<Offset>, Fate)> {
+fn read_run(reader: &mut Reader<'_>) -> Result<(Range<Offset>, RecordState)> {
     let range = Offset(reader.u64()?)..Offset(reader.u64()?);
     let (number, deliveries, due) = (reader.u8()?, reader.u8()?, UnixMillis(reader.i64()?));
-    let fate = match number {
-        0 => Fate::Settled,
-        1 => Fate::Waits { deliveries, due },
-        2 => Fate::Dead { deliveries, reason: Reason::Rejected },
-        3 => Fate::Dead { deliveries, reason: Reason::UsedUp },
+    let state = match number {
+        0 => RecordState::Acknowledged,
+        1 => RecordState::Released { deliveries, due },
+        2 => RecordState::Dead { deliveries, reason: DeadLetterReason::Rejected },
+        3 => RecordState::Dead { deliveries, reason: DeadLetterReason::DeliveryLimit },
         _ => return Err(reader.malformed("a record has a fate that there is not")),
     };
-    if written(fate) != (number, deliveries, due) {
+    if written(state) != (number, deliveries, due) {
         return Err(reader.malformed("a record's fate says more than there is to say"));
     }
     if range.is_empty() {
         return Err(reader.malformed("a run of records is empty"));
     }
-    Ok((range, fate))
+    Ok((range, state))
 }

@@ -1,26 +1,26 @@
 //! What has become of a partition's records for one share group, as all replicas know it. Records that nobody has settled or
 //! given back take no room: what is kept are runs of neighbours with the same fate.
 
-use super::Settle;
+use super::Acknowledge;
 use flumen_model::{Offset, UnixMillis};
 use rangemap::RangeMap;
 
 /// Why a record is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum DeadLetterReason {
     /// A worker has rejected it.
     Rejected,
     /// It was delivered as often as its topic allows.
-    UsedUp,
+    DeliveryLimit,
 }
 
 /// What has become of a record that was lent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum RecordState {
     /// It never comes again.
-    Settled,
+    Acknowledged,
     /// It was given back.
-    Waits {
+    Released {
         /// How often it was delivered.
         deliveries: u8,
         /// It is not lent again before.
@@ -31,7 +31,7 @@ pub enum Fate {
         /// How often it was delivered.
         deliveries: u8,
         /// Why.
-        reason: Reason,
+        reason: DeadLetterReason,
     },
 }
 
@@ -42,7 +42,7 @@ pub struct Ledger {
     pub(super) acquired_to: Offset,
     pub(super) deletes_acknowledged: bool,
     /// From the start on.
-    pub(super) runs: RangeMap<Offset, Fate>,
+    pub(super) runs: RangeMap<Offset, RecordState>,
 }
 
 impl Ledger {
@@ -67,29 +67,29 @@ impl Ledger {
     }
 
     /// What is known of single records, from the start on.
-    pub(super) fn runs(&self) -> &RangeMap<Offset, Fate> {
+    pub(super) fn runs(&self) -> &RangeMap<Offset, RecordState> {
         &self.runs
     }
 
-    pub(super) fn settle(&mut self, settle: &Settle) {
-        for (range, fate) in &settle.fates {
+    pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge) {
+        for (range, state) in &acknowledge.states {
             let range = range.start.max(self.start)..range.end;
             if range.start < range.end {
                 self.acquired_to = self.acquired_to.max(range.end);
-                self.runs.insert(range, *fate);
+                self.runs.insert(range, *state);
             }
         }
-        if settle.log_start > self.start {
-            self.runs.insert(self.start..settle.log_start, Fate::Settled);
+        if acknowledge.log_start > self.start {
+            self.runs.insert(self.start..acknowledge.log_start, RecordState::Acknowledged);
         }
         // Neighbours of one fate are one run.
-        if let Some((first, Fate::Settled)) = self.runs.first_range_value()
+        if let Some((first, RecordState::Acknowledged)) = self.runs.first_range_value()
             && first.start == self.start
         {
             let settled = first.clone();
             self.start = settled.end;
             self.runs.remove(settled);
         }
-        self.acquired_to = self.acquired_to.max(settle.acquired_to).max(self.start);
+        self.acquired_to = self.acquired_to.max(acknowledge.acquired_to).max(self.start);
     }
 }

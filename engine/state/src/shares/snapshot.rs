@@ -2,7 +2,7 @@
 //! before there were any.
 
 use super::command::{put_runs, read_flag, read_runs};
-use super::{Fate, Ledger, Shares};
+use super::{Ledger, RecordState, Shares};
 use crate::metadata::flat::{Reader, Reading, put_count, put_string};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Offset, Result};
@@ -69,15 +69,15 @@ fn read_ledger(reader: &mut Reader<'_>) -> Result<(Box<str>, Ledger)> {
     let name = reader.string()?.into();
     let (start, acquired_to) = (Offset(reader.u64()?), Offset(reader.u64()?));
     let deletes_acknowledged = read_flag(reader)?;
-    let (mut runs, mut last) = (RangeMap::new(), (start, Fate::Settled));
-    for (range, fate) in read_runs(reader)? {
+    let (mut runs, mut last) = (RangeMap::new(), (start, RecordState::Acknowledged));
+    for (range, state) in read_runs(reader)? {
         let (from, before) = last;
         // Neighbours of one fate are one run, and what is settled at the start moves it.
-        if range.start < from || (range.start == from && before == fate) {
+        if range.start < from || (range.start == from && before == state) {
             return Err(reader.malformed("a share group's records are out of order"));
         }
-        last = (range.end, fate);
-        runs.insert(range, fate);
+        last = (range.end, state);
+        runs.insert(range, state);
     }
     let (from, _) = last;
     if from > acquired_to {

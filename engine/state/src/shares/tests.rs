@@ -33,7 +33,7 @@ fn run(first: u64, end: u64) -> std::ops::Range<Offset> {
 #[derive(Clone, Debug)]
 enum Step {
     Take { member: u64, records_max: u64 },
-    Say { member: u64, first: u64, count: u64, verdict: u8 },
+    Say { member: u64, first: u64, count: u64, ack_type: u8 },
     Wait { ms: u64 },
     Leave { member: u64 },
     Commit,
@@ -45,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (0..3_u64, 1..9_u64).prop_map(|(member, records_max)| Step::Take { member, records_max }),
         6 => (0..3_u64, 0..RECORDS, 1..9_u64, 0..5_u8)
-            .prop_map(|(member, first, count, verdict)| Step::Say { member, first, count, verdict }),
+            .prop_map(|(member, first, count, ack_type)| Step::Say { member, first, count, ack_type }),
         3 => (1..60_u64).prop_map(|ms| Step::Wait { ms }),
         1 => (0..3_u64).prop_map(|member| Step::Leave { member }),
         6 => Just(Step::Commit),
@@ -68,7 +68,7 @@ struct Game {
     shares: Shares,
     lending: Acquisitions,
     /// Proposed, in order, not committed yet.
-    proposed: VecDeque<Settle>,
+    proposed: VecDeque<Acknowledge>,
     seen: Vec<Seen>,
     ms: u64,
     log_start: u64,
@@ -92,33 +92,34 @@ impl Game {
         PartitionBounds { log_start, end, start: self.ledger().start(), now: at(self.ms) }
     }
 
-    fn propose(&mut self, fates: Vec<(std::ops::Range<Offset>, Fate)>) {
-        if fates.is_empty() {
+    fn propose(&mut self, states: Vec<(std::ops::Range<Offset>, RecordState)>) {
+        if states.is_empty() {
             return;
         }
-        self.lending.leaving(&fates);
-        for (range, _) in &fates {
+        self.lending.mark_committing(&states);
+        for (range, _) in &states {
             (range.start.0..range.end.0).for_each(|offset| self.seen[offset as usize].holder = None);
         }
         let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
-        self.proposed.push_back(Settle { name: "jobs".into(), acquired_to, log_start, fates });
+        self.proposed.push_back(Acknowledge { name: "jobs".into(), acquired_to, log_start, states });
     }
 
     fn commit(&mut self, is_leader: bool) {
-        let Some(settle) = self.proposed.pop_front() else { return };
-        for (range, fate) in &settle.fates {
+        let Some(acknowledge) = self.proposed.pop_front() else { return };
+        for (range, state) in &acknowledge.states {
             for offset in range.start.0..range.end.0 {
-                self.seen[offset as usize].settled |= matches!(fate, Fate::Settled | Fate::Dead { .. });
+                self.seen[offset as usize].settled |=
+                    matches!(state, RecordState::Acknowledged | RecordState::Dead { .. });
             }
         }
-        let command = Command::Settle(settle);
+        let command = Command::Acknowledge(acknowledge);
         // What travels is what was meant.
         assert_eq!(Command::decode(&command.encode()).unwrap().as_ref(), Some(&command));
         self.shares.apply(&command);
-        if let Command::Settle(settle) = &command
+        if let Command::Acknowledge(acknowledge) = &command
             && is_leader
         {
-            self.lending.note(settle);
+            self.lending.apply_committed(acknowledge);
         }
     }
 
@@ -128,8 +129,8 @@ impl Game {
             self.commit(true);
         }
         for offset in records.map(Offset).filter(|offset| offset.0 < RECORDS) {
-            let is_settled =
-                offset < self.ledger().start() || self.ledger().runs().get(&offset) == Some(&Fate::Settled);
+            let is_settled = offset < self.ledger().start()
+                || self.ledger().runs().get(&offset) == Some(&RecordState::Acknowledged);
             assert!(is_settled, "{offset} was accepted, and comes again");
         }
     }
@@ -156,22 +157,27 @@ impl Game {
                     }
                 }
             }
-            Step::Say { member, first, count, verdict } => {
-                let verdict = match verdict {
-                    0 | 1 => Verdict::Accept,
-                    2 => Verdict::Release(None),
-                    3 => Verdict::Reject,
-                    _ => Verdict::Renew,
+            Step::Say { member, first, count, ack_type } => {
+                let ack_type = match ack_type {
+                    0 | 1 => AcknowledgeType::Accept,
+                    2 => AcknowledgeType::Release(None),
+                    3 => AcknowledgeType::Reject,
+                    _ => AcknowledgeType::Renew,
                 };
                 let range = run(first, (first + count).min(RECORDS));
                 let holders: Vec<_> = self.seen[first as usize..range.end.0 as usize].to_vec();
-                let judged = self.lending.judge(Member(member), &[(range, verdict)], &RULES, at(self.ms));
+                let judged = self.lending.resolve_acknowledgements(
+                    Member(member),
+                    &[(range, ack_type)],
+                    &RULES,
+                    at(self.ms),
+                );
                 let is_others = holders.iter().any(|seen| seen.holder.is_some_and(|holder| holder != member));
                 match judged {
-                    Ok(fates) => {
+                    Ok(states) => {
                         assert!(!is_others, "somebody else has one of them");
-                        self.propose(fates);
-                        if verdict == Verdict::Accept {
+                        self.propose(states);
+                        if ack_type == AcknowledgeType::Accept {
                             self.answer_accept(first.max(self.log_start)..first + count);
                         }
                     }
@@ -180,12 +186,12 @@ impl Game {
             }
             Step::Wait { ms } => {
                 self.ms += ms;
-                let fates = self.lending.given_up(None, &RULES, at(self.ms));
-                self.propose(fates);
+                let states = self.lending.expired(None, &RULES, at(self.ms));
+                self.propose(states);
             }
             Step::Leave { member } => {
-                let fates = self.lending.given_up(Some(member), &RULES, at(self.ms));
-                self.propose(fates);
+                let states = self.lending.expired(Some(member), &RULES, at(self.ms));
+                self.propose(states);
             }
             Step::Commit => self.commit(true),
             Step::Delete { to } => {
@@ -194,8 +200,9 @@ impl Game {
                 self.seen[..self.log_start as usize].iter_mut().for_each(|seen| seen.holder = None);
                 // A settlement brings it to the log.
                 let (acquired_to, log_start) = (self.lending.acquired_to(), Offset(self.log_start));
-                let settle = Settle { name: "jobs".into(), acquired_to, log_start, fates: Vec::new() };
-                self.proposed.push_back(settle);
+                let acknowledge =
+                    Acknowledge { name: "jobs".into(), acquired_to, log_start, states: Vec::new() };
+                self.proposed.push_back(acknowledge);
             }
             Step::ChangeLeader { committed } => {
                 (0..committed).for_each(|_| self.commit(false));
@@ -240,8 +247,11 @@ fn lent(records: u64) -> Game {
 fn the_start_moves_over_what_is_settled_and_no_further() {
     let mut game = lent(10);
     for (range, start) in [(run(3, 5), 0), (run(0, 3), 5), (run(6, 10), 5), (run(5, 6), 10)] {
-        let fates = game.lending.judge(Member(1), &[(range, Verdict::Accept)], &RULES, at(0)).unwrap();
-        game.propose(fates);
+        let states = game
+            .lending
+            .resolve_acknowledgements(Member(1), &[(range, AcknowledgeType::Accept)], &RULES, at(0))
+            .unwrap();
+        game.propose(states);
         game.commit(true);
         assert_eq!(game.ledger().start(), Offset(start));
     }
@@ -252,9 +262,9 @@ fn the_start_moves_over_what_is_settled_and_no_further() {
 fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() {
     let mut game = lent(1);
     for (waits, deliveries) in [(10, 2), (20, 3)] {
-        let release = [(run(0, 1), Verdict::Release(None))];
-        let fates = game.lending.judge(Member(1), &release, &RULES, at(game.ms)).unwrap();
-        game.propose(fates);
+        let release = [(run(0, 1), AcknowledgeType::Release(None))];
+        let states = game.lending.resolve_acknowledgements(Member(1), &release, &RULES, at(game.ms)).unwrap();
+        game.propose(states);
         game.commit(true);
         let next = |game: &Game| game.lending.first_free(&game.wanted(), &RULES);
         game.ms += waits - 1;
@@ -265,18 +275,26 @@ fn a_record_that_is_given_back_waits_longer_each_time_and_dies_after_the_last() 
         let again = game.lending.acquire(holder(1), run(0, 1), 1, &wanted, &RULES);
         assert_eq!(again[0].deliveries, deliveries);
     }
-    let fates = game.lending.judge(Member(1), &[(run(0, 1), Verdict::Release(None))], &RULES, at(game.ms));
-    game.propose(fates.unwrap());
+    let states = game.lending.resolve_acknowledgements(
+        Member(1),
+        &[(run(0, 1), AcknowledgeType::Release(None))],
+        &RULES,
+        at(game.ms),
+    );
+    game.propose(states.unwrap());
     game.commit(true);
-    assert_eq!(game.lending.dead(Offset(0)), Some((run(0, 1), 3, Reason::UsedUp)));
+    assert_eq!(game.lending.dead(Offset(0)), Some((run(0, 1), 3, DeadLetterReason::DeliveryLimit)));
     assert_eq!(game.ledger().start(), Offset(0), "it stays until its letter is written");
 }
 
 #[test]
 fn what_was_not_looked_at_counts_as_no_delivery() {
     let mut game = lent(2);
-    let fates = game.lending.judge(Member(1), &[(run(0, 2), Verdict::Return)], &RULES, at(0)).unwrap();
-    game.propose(fates);
+    let states = game
+        .lending
+        .resolve_acknowledgements(Member(1), &[(run(0, 2), AcknowledgeType::Return)], &RULES, at(0))
+        .unwrap();
+    game.propose(states);
     game.commit(true);
     let wanted = game.wanted();
     assert_eq!(game.lending.acquire(holder(2), run(0, 2), 9, &wanted, &RULES)[0].deliveries, 1);
@@ -286,24 +304,35 @@ fn what_was_not_looked_at_counts_as_no_delivery() {
 fn an_accept_counts_after_the_lock_ran_out_and_after_a_new_leader_while_nobody_else_has_the_record() {
     let mut game = lent(2);
     let mut next = Acquisitions::new(&Ledger { acquired_to: Offset(2), ..game.ledger().clone() });
-    let accept = [(run(0, 1), Verdict::Accept)];
-    assert_eq!(next.judge(Member(1), &accept, &RULES, at(0)).unwrap(), [(run(0, 1), Fate::Settled)]);
+    let accept = [(run(0, 1), AcknowledgeType::Accept)];
+    assert_eq!(
+        next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap(),
+        [(run(0, 1), RecordState::Acknowledged)]
+    );
     let wanted = game.wanted();
     next.acquire(holder(2), run(0, 1), 1, &wanted, &RULES);
-    assert_eq!(next.judge(Member(1), &accept, &RULES, at(0)).unwrap_err().code, Code::NotLent);
+    assert_eq!(
+        next.resolve_acknowledgements(Member(1), &accept, &RULES, at(0)).unwrap_err().code,
+        Code::NotLent
+    );
     game.ms = 50;
-    let fates = game.lending.given_up(None, &RULES, at(50));
-    assert_eq!(fates, [(run(0, 2), Fate::Waits { deliveries: 1, due: UnixMillis(1060) })]);
+    let states = game.lending.expired(None, &RULES, at(50));
+    assert_eq!(states, [(run(0, 2), RecordState::Released { deliveries: 1, due: UnixMillis(1060) })]);
 }
 
 #[test]
 fn a_renewed_record_stays_lent_and_everything_said_of_what_was_never_lent_is_refused() {
     let mut game = lent(2);
-    let renew = [(run(0, 1), Verdict::Renew)];
-    assert!(game.lending.judge(Member(1), &renew, &RULES, at(40)).unwrap().is_empty());
-    let fates = game.lending.given_up(None, &RULES, at(60));
-    assert_eq!(fates.iter().map(|(range, _)| range.clone()).collect::<Vec<_>>(), [run(1, 2)]);
-    let beyond = game.lending.judge(Member(1), &[(run(1, 3), Verdict::Accept)], &RULES, at(60));
+    let renew = [(run(0, 1), AcknowledgeType::Renew)];
+    assert!(game.lending.resolve_acknowledgements(Member(1), &renew, &RULES, at(40)).unwrap().is_empty());
+    let states = game.lending.expired(None, &RULES, at(60));
+    assert_eq!(states.iter().map(|(range, _)| range.clone()).collect::<Vec<_>>(), [run(1, 2)]);
+    let beyond = game.lending.resolve_acknowledgements(
+        Member(1),
+        &[(run(1, 3), AcknowledgeType::Accept)],
+        &RULES,
+        at(60),
+    );
     assert_eq!(beyond.unwrap_err().code, Code::NotLent);
 }
 
@@ -312,17 +341,17 @@ fn bytes_stand_as_documented() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let open = Command::Open { name: "q".into(), start: Offset(7), deletes_acknowledged: true };
     assert_eq!(hex(&open.encode()), "030001000100000071070000000000000001");
-    let fates = vec![(run(1, 3), Fate::Waits { deliveries: 2, due: UnixMillis(5) })];
-    let settle = Settle { name: "q".into(), acquired_to: Offset(9), log_start: Offset(1), fates };
-    let settle = Command::Settle(settle);
+    let states = vec![(run(1, 3), RecordState::Released { deliveries: 2, due: UnixMillis(5) })];
+    let acknowledge = Acknowledge { name: "q".into(), acquired_to: Offset(9), log_start: Offset(1), states };
+    let acknowledge = Command::Acknowledge(acknowledge);
     assert_eq!(
-        hex(&settle.encode()),
+        hex(&acknowledge.encode()),
         "0400010001000000710900000000000000010000000000000001000000010000000000000003000000000000000102\
          0500000000000000"
     );
     assert_eq!(hex(&Command::Close { name: "q".into() }.encode()), "050001000100000071");
     let mut shares = Shares::default();
-    [open, settle].iter().for_each(|command| shares.apply(command));
+    [open, acknowledge].iter().for_each(|command| shares.apply(command));
     let joined = join(Bytes::from_static(&[1, 0, 0, 0, 0, 0]), &shares);
     assert_eq!(
         hex(&joined),
@@ -336,8 +365,8 @@ fn bytes_stand_as_documented() {
 fn what_comes_back_again_and_again_is_lent_alone_and_takes_no_others_along() {
     let mut game = lent(4);
     for _ in 0..2 {
-        let fates = game.lending.given_up(Some(1), &RULES, at(game.ms));
-        game.propose(fates);
+        let states = game.lending.expired(Some(1), &RULES, at(game.ms));
+        game.propose(states);
         game.commit(true);
         let wanted = game.wanted();
         let again = game.lending.acquire(holder(1), run(0, 6), 9, &wanted, &RULES);
@@ -359,19 +388,20 @@ fn nothing_is_lent_behind_records_that_another_leader_has_lent() {
 
 #[test]
 fn the_window_moves_past_a_bounded_number_of_unwritten_dead_letters() {
-    let dead = Fate::Dead { deliveries: 1, reason: Reason::Rejected };
+    let dead = RecordState::Dead { deliveries: 1, reason: DeadLetterReason::Rejected };
     let limit = acquisitions::DEAD_RANGES_MAX as u64;
     for (ranges, is_open) in [(limit, true), (limit + 1, false)] {
         // Each dead record is followed by a whole window of finished ones.
         let (step, mut ledger) = (RULES.window + 1, Ledger::new(Offset(0), true));
         let starts = (0..ranges).map(|index| index * step);
-        let fates = starts.flat_map(|at| [(run(at, at + 1), dead), (run(at + 1, at + step), Fate::Settled)]);
+        let states = starts
+            .flat_map(|at| [(run(at, at + 1), dead), (run(at + 1, at + step), RecordState::Acknowledged)]);
         let acquired_to = Offset(ranges * step);
-        ledger.settle(&Settle {
+        ledger.acknowledge(&Acknowledge {
             name: "jobs".into(),
             acquired_to,
             log_start: Offset(0),
-            fates: fates.collect(),
+            states: states.collect(),
         });
         let wanted =
             PartitionBounds { log_start: Offset(0), end: acquired_to.plus(1), start: Offset(0), now: at(0) };

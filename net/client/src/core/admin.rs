@@ -89,7 +89,7 @@ pub(crate) fn describe_queues(topic: &TopicMetadata) -> Ask<DescribeQueuesReques
 }
 
 /// What a worker says of records that it has: it may be said again.
-pub(crate) fn settle(
+pub(crate) fn acknowledge(
     queue: &str,
     raft_group: RaftGroupId,
     worker: u64,

@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// So long a queue lends its records when it says nothing else.
-const LOCK_MS_USUAL: u64 = 30_000;
+const LOCK_MS_DEFAULT: u64 = 30_000;
 /// Held records are renewed so often while their time runs.
 const RENEWALS: u32 = 3;
 /// How often `queue.lock.ms` is read: the queue can be altered or recreated.
@@ -83,7 +83,7 @@ type Held = Mutex<BTreeMap<(RaftGroupId, Offset), Weak<()>>>;
 /// Takes single records of a queue and says what has become of them. Get one from [`Client::worker`](crate::Client::worker).
 pub struct Worker {
     owner: Owner<WorkerEngine>,
-    settles: Arc<Admin>,
+    acknowledger: Arc<Admin>,
     number: u64,
     queue: Arc<str>,
     held: Arc<Held>,
@@ -101,24 +101,28 @@ impl Worker {
         let number = RandomState::new().hash_one(queue);
         let engine = WorkerEngine::new(settings.clone(), queue, number, own)?;
         let owner = Owner(Shared::start(servers, engine)?);
-        let settles = Arc::new(Admin::new(servers, settings)?);
+        let acknowledger = Arc::new(Admin::new(servers, settings)?);
         let (queue, held): (Arc<str>, Arc<Held>) = (queue.into(), Arc::default());
-        let keeper =
-            Keeper { taking: owner.0.clone(), settles: settles.clone(), queue: queue.clone(), number };
-        let renewing = tokio::spawn(keeper.run(held.clone()));
-        Ok(Worker { owner, settles, number, queue, held, renewing })
+        let renewer = LockRenewer {
+            acquirer: owner.0.clone(),
+            acknowledger: acknowledger.clone(),
+            queue: queue.clone(),
+            number,
+        };
+        let renewing = tokio::spawn(renewer.run(held.clone()));
+        Ok(Worker { owner, acknowledger, number, queue, held, renewing })
     }
 
     /// The next record. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Job> {
-        poll_fn(|context| self.poll_next(context)).await.map(|taken| self.hold(taken))
+        poll_fn(|context| self.poll_next(context)).await.map(|acquired| self.hold(acquired))
     }
 
     /// The next record, and all that have come with it. Dropping the future loses nothing.
     pub async fn next_all(&mut self) -> Result<Vec<Job>> {
         let first = self.next().await?;
         let others = self.owner.0.lock().engine.drain_ready();
-        Ok([first].into_iter().chain(others.into_iter().map(|taken| self.hold(taken))).collect())
+        Ok([first].into_iter().chain(others.into_iter().map(|acquired| self.hold(acquired))).collect())
     }
 
     fn hold(&self, AcquiredRecord { raft_group, record, deliveries }: AcquiredRecord) -> Job {
@@ -150,7 +154,7 @@ impl Worker {
     /// # Errors
     /// `NotLent` when it took too long, and somebody else has it by now.
     pub async fn accept(&self, job: Job) -> Result<()> {
-        self.settle(&[job], Verdict::Accept).await
+        self.acknowledge(&[job], Verdict::Accept).await
     }
 
     /// As [`Worker::accept`] for many records, in the time of one for each partition.
@@ -158,7 +162,7 @@ impl Worker {
     /// # Errors
     /// As there. Then none is accepted of those that lie in the same partition, and they come again.
     pub async fn accept_all(&self, jobs: Vec<Job>) -> Result<()> {
-        self.settle(&jobs, Verdict::Accept).await
+        self.acknowledge(&jobs, Verdict::Accept).await
     }
 
     /// Somebody shall try again: after this time, or when the queue says.
@@ -167,7 +171,7 @@ impl Worker {
     /// As [`Worker::accept`].
     pub async fn release(&self, job: Job, after: Option<Duration>) -> Result<()> {
         let after = after.map(|after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX - 1));
-        self.settle(&[job], Verdict::Release(after)).await
+        self.acknowledge(&[job], Verdict::Release(after)).await
     }
 
     /// The record can never be done: it goes to the dead letters, the topic `dlq.` and the queue's name.
@@ -175,7 +179,7 @@ impl Worker {
     /// # Errors
     /// As [`Worker::accept`].
     pub async fn reject(&self, job: Job) -> Result<()> {
-        self.settle(&[job], Verdict::Reject).await
+        self.acknowledge(&[job], Verdict::Reject).await
     }
 
     /// Returns a record that was not processed. It is available again at once, and this delivery does not count.
@@ -183,27 +187,33 @@ impl Worker {
     /// # Errors
     /// As [`Worker::accept`].
     pub async fn put_back(&self, job: Job) -> Result<()> {
-        self.settle(&[job], Verdict::Return).await
+        self.acknowledge(&[job], Verdict::Return).await
     }
 
     /// Ends the worker. What it has taken and not given out yet goes back at once, as if nobody had seen it.
     pub async fn close(self) {
         let unseen = self.owner.0.act(|engine, _, _| engine.drain_all());
-        for (raft_group, said) in coalesce_ranges(unseen, Verdict::Return) {
+        for (raft_group, acknowledgements) in coalesce_ranges(unseen, Verdict::Return) {
             // If it does not get through, the end of the connection says about the same.
-            let _ = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
+            let _ = self
+                .acknowledger
+                .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+                .await;
         }
     }
 
-    async fn settle(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
-        let (places, mut settled) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
-        for (raft_group, said) in coalesce_ranges(places.collect(), verdict) {
-            let answer = self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await;
-            settled = settled.and(answer.map(drop));
+    async fn acknowledge(&self, jobs: &[Job], verdict: Verdict) -> Result<()> {
+        let (places, mut result) = (jobs.iter().map(|job| (job.raft_group, job.record.offset)), Ok(()));
+        for (raft_group, acknowledgements) in coalesce_ranges(places.collect(), verdict) {
+            let answer = self
+                .acknowledger
+                .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+                .await;
+            result = result.and(answer.map(drop));
         }
         let mut held = self.lock();
         jobs.iter().for_each(|job| drop(held.remove(&(job.raft_group, job.record.offset))));
-        settled.map_err(|error| match error.code {
+        result.map_err(|error| match error.code {
             Code::UnknownTopic => Error::new(
                 error.code,
                 format!("the queue {} was deleted while this worker held a record of it", self.queue),
@@ -226,16 +236,16 @@ impl std::fmt::Debug for Worker {
 }
 
 /// Keeps what a worker has for it.
-struct Keeper {
-    taking: Arc<Shared<WorkerEngine>>,
-    settles: Arc<Admin>,
+struct LockRenewer {
+    acquirer: Arc<Shared<WorkerEngine>>,
+    acknowledger: Arc<Admin>,
     queue: Arc<str>,
     number: u64,
 }
 
-impl Keeper {
+impl LockRenewer {
     async fn run(self, held: Arc<Held>) {
-        let lock_ms = AtomicU64::new(self.lock_ms().await.unwrap_or(LOCK_MS_USUAL));
+        let lock_ms = AtomicU64::new(self.lock_ms().await.unwrap_or(LOCK_MS_DEFAULT));
         let refresh = async {
             loop {
                 tokio::time::sleep(LOCK_REFRESH_INTERVAL).await;
@@ -248,9 +258,9 @@ impl Keeper {
     }
 
     async fn lock_ms(&self) -> Option<u64> {
-        let settings = self.settles.topic(&self.queue).await.ok()?.settings;
+        let settings = self.acknowledger.topic(&self.queue).await.ok()?.settings;
         let lock = settings.iter().find(|(key, _)| key == "queue.lock.ms");
-        lock.map_or(Some(LOCK_MS_USUAL), |(_, value)| value.parse().ok())
+        lock.map_or(Some(LOCK_MS_DEFAULT), |(_, value)| value.parse().ok())
     }
 
     /// Says of all that the worker has that it is still worked on, again and again.
@@ -258,24 +268,27 @@ impl Keeper {
         loop {
             let every = Duration::from_millis(lock_ms.load(Ordering::Relaxed)) / RENEWALS;
             tokio::time::sleep(every.min(LOCK_REFRESH_INTERVAL)).await;
-            let mut all = self.taking.lock().engine.buffered();
+            let mut all = self.acquirer.lock().engine.buffered();
             {
                 let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
                 held.retain(|_, job| job.strong_count() > 0);
                 all.extend(held.keys().copied());
             }
-            for (raft_group, said) in coalesce_ranges(all, Verdict::Renew) {
-                if self.say(raft_group, said.clone()).await.is_err() {
+            for (raft_group, acknowledgements) in coalesce_ranges(all, Verdict::Renew) {
+                if self.acknowledge(raft_group, acknowledgements.clone()).await.is_err() {
                     // One that is not the worker's any more must not take the others along.
-                    for one in said {
-                        let _ = self.say(raft_group, vec![one]).await;
+                    for one in acknowledgements {
+                        let _ = self.acknowledge(raft_group, vec![one]).await;
                     }
                 }
             }
         }
     }
 
-    async fn say(&self, raft_group: RaftGroupId, said: Vec<Settlement>) -> Result<()> {
-        self.settles.ask(admin::settle(&self.queue, raft_group, self.number, said)).await.map(drop)
+    async fn acknowledge(&self, raft_group: RaftGroupId, acknowledgements: Vec<Settlement>) -> Result<()> {
+        self.acknowledger
+            .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+            .await
+            .map(drop)
     }
 }

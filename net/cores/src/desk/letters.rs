@@ -5,7 +5,7 @@ use super::Desk;
 use crate::request::{AlterTopic, Append, CreateTopic};
 use crate::router::Router;
 use bytes::{Bytes, BytesMut};
-use flumen_engine::shares::Reason;
+use flumen_engine::shares::DeadLetterReason;
 use flumen_engine::{Acks, Dead};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
@@ -222,8 +222,8 @@ fn letter<B: IoBackend>(
     mut builder: BatchBuilder,
 ) -> Result<Bytes> {
     let message = match dead.reason {
-        Reason::Rejected => "a worker has rejected it",
-        Reason::UsedUp => "it was delivered as often as the queue allows",
+        DeadLetterReason::Rejected => "a worker has rejected it",
+        DeadLetterReason::DeliveryLimit => "it was delivered as often as the queue allows",
     };
     let partition = dead.partition.number().to_string();
     let (offset, deliveries) = (record.offset.to_string(), dead.deliveries.to_string());

@@ -2,7 +2,7 @@
 
 use super::Desk;
 use super::fetch::Waiting;
-use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
 use crate::share::AcquireOutcome;
 use flumen_engine::shares::{Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
@@ -152,11 +152,11 @@ impl<B: IoBackend> Desk<B> {
         self.shard.acquire(&partition, share, holder, appetite).await
     }
 
-    pub(crate) async fn settle_lent(self: Rc<Self>, ask: SettleLent) -> Result<()> {
-        self.shard.wait_to_settle().await;
+    pub(crate) async fn acknowledge(self: Rc<Self>, ask: Acknowledge) -> Result<()> {
+        self.shard.wait_to_acknowledge().await;
         let partition = self.partition(ask.raft_group, None)?;
         let owner = self.shard.owner_of(&partition)?;
-        self.shard.settle_lent(&partition, &owner.name, ask.member, &ask.ranges()).await
+        self.shard.acknowledge(&partition, &owner.name, ask.member, &ask.ranges()).await
     }
 
     pub(crate) async fn leave_queue(self: Rc<Self>, ask: LeaveQueue) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::fetching::only;
 use crate::queue::QueueStanding;
 use crate::request::ChangeMetadata;
 use crate::router::closing;
-use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
+use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use flumen_engine::groups::{Ask, DeleteGroups, DescribeShareGroups};
 use flumen_engine::metadata::Command;
 use flumen_engine::shares::Share;
@@ -56,12 +56,13 @@ impl<B: IoBackend> Desk<B> {
         }
     }
 
-    pub(crate) async fn settle_shared(self: Rc<Self>, ask: SettleShared) -> Result<()> {
-        let SettleShared { share, settle } = ask;
-        self.shard.wait_to_settle().await;
-        let (partition, spoken) = (self.partition(settle.raft_group, None)?, settle.ranges());
-        self.shard.check_acquired(&partition, &share, settle.member, &spoken)?;
-        self.shard.settle_lent(&partition, &share, settle.member, &spoken).await
+    pub(crate) async fn acknowledge_shared(self: Rc<Self>, ask: AcknowledgeShared) -> Result<()> {
+        let AcknowledgeShared { share, acknowledge } = ask;
+        self.shard.wait_to_acknowledge().await;
+        let (partition, acknowledgements) =
+            (self.partition(acknowledge.raft_group, None)?, acknowledge.ranges());
+        self.shard.check_acquired(&partition, &share, acknowledge.member, &acknowledgements)?;
+        self.shard.acknowledge(&partition, &share, acknowledge.member, &acknowledgements).await
     }
 
     pub(crate) async fn count_shared(

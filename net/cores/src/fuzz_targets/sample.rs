@@ -5,13 +5,13 @@ use crate::NoteReader;
 use crate::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic,
     HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
-use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
+use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
@@ -25,7 +25,7 @@ use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
 use flumen_engine::producers::{KeptBatch, ProducerState};
 use flumen_engine::retention::{Announcement, DefaultsRequest, DefaultsResponse, Hold, Retention};
-use flumen_engine::shares::{Acquired, Counts, Holder, Member, Share, Start, Terms, Verdict};
+use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member, Share, Start, Terms};
 use flumen_engine::{Acks, Appended, Records};
 use flumen_io::Mono;
 use flumen_model::cluster::{Holding, Order, Progress, Survey};
@@ -131,7 +131,7 @@ structs! {
     Holding { group replica bytes bytes_per_second serves is_whole is_damaged applied last end missing is_full fence voters }
     Acquire { ticket raft_groups holder records_max bytes_max wait }
     AcquiredRecords { raft_group acquired records }
-    SettleLent { raft_group member spoken }
+    Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group line }
     Holder { member line }
     QueueStanding { counts first end since }
@@ -184,7 +184,7 @@ structs! {
     Terms { start lock_ms deliveries_max window }
     AcquireShared { share acquire whole_batches }
     AcquireOutcome { acquired refused }
-    SettleShared { share settle }
+    AcknowledgeShared { share acknowledge }
     CountShared { share raft_groups }
     ResetShared { share starts }
     ShareHeartbeat { group member epoch client_id client_host topics }
@@ -208,8 +208,8 @@ one_of! {
     Change: chance =>
         Change::Set(Sample::draw(chance)), Change::Unset, Change::Append(Sample::draw(chance)),
         Change::Subtract(Sample::draw(chance)),;
-    Verdict: chance =>
-        Verdict::Accept, Verdict::Release(Sample::draw(chance)), Verdict::Reject, Verdict::Renew, Verdict::Return,;
+    AcknowledgeType: chance =>
+        AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(chance)), AcknowledgeType::Reject, AcknowledgeType::Renew, AcknowledgeType::Return,;
     Start: chance => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(chance)),;
     ShareChange: chance =>
         ShareChange::Read(Sample::draw(chance)), ShareChange::Forget(Sample::draw(chance)),

@@ -5,13 +5,13 @@ use super::{Opened, malformed};
 use crate::NoteReader;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
-use crate::queue::{Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding, SettleLent};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
     LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
 };
-use crate::share::{AcquireOutcome, AcquireShared, CountShared, ResetShared, SettleShared};
+use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
@@ -74,10 +74,10 @@ archived! {
     // Requests.
     Hurry, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
     CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, HandOver, Describe, MetadataVersion,
-    GroupImage, MissingRecords, Acquire, SettleLent, LeaveQueue, CountQueues,
+    GroupImage, MissingRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
-    AcquireShared, SettleShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
+    AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
     Survey, Elect, Seize, Leaderships, OutOfSync, Order, Reassign, NoteReader,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.

@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::share_session::{ENDS, ShareSession};
 use bytes::Bytes;
 use flumen_cores::{
-    AcquiredRecords, LeaveQueue, REFUSED_WAIT, SettleLent, SettleShared, ShareAcquireParams, only,
+    Acknowledge, AcknowledgeShared, AcquiredRecords, LeaveQueue, REFUSED_WAIT, ShareAcquireParams, only,
 };
 use flumen_engine::groups::{AlterShareGroup, DescribeShareGroups, ShareChange};
 use flumen_engine::shares::{Rules, Share};
@@ -96,21 +96,22 @@ impl<B: IoBackend> Connection<B> {
     /// All partitions at once: they share a write.
     async fn acknowledge(&self, request: &ShareRequest, session: &ShareSession) -> ShareReply {
         let (mut reply, mut asked) = (ShareReply::default(), Vec::new());
-        for (named, said) in &request.partitions {
+        for (named, acknowledgements) in &request.partitions {
             let part = reply.part(*named);
-            match (self.share_place(*named), session.meant(said)) {
-                _ if said.is_empty() => {}
+            match (self.share_place(*named), session.verdicts(acknowledgements)) {
+                _ if acknowledgements.is_empty() => {}
                 (Err(code), _) => part.acknowledged = Refusal(code, None),
                 (_, Err(error)) => part.acknowledged = refusal(Api::ShareAcknowledge, &error),
-                (Ok((shard, raft_group)), Ok(spoken)) => {
-                    let settle = SettleLent { raft_group, member: session.holder.member, spoken };
-                    let settle = SettleShared { share: request.group.as_str().into(), settle };
-                    asked.push((*named, self.server.backend().spawn(self.router().ask(shard, settle))));
+                (Ok((shard, raft_group)), Ok(verdicts)) => {
+                    let acknowledge =
+                        Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
+                    let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
+                    asked.push((*named, self.server.backend().spawn(self.router().ask(shard, acknowledge))));
                 }
             }
         }
-        for (named, settled) in asked {
-            if let Err(error) = settled.await {
+        for (named, acknowledged) in asked {
+            if let Err(error) = acknowledged.await {
                 reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
             }
         }

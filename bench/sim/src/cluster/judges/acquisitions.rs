@@ -20,7 +20,7 @@ pub(in crate::cluster) struct Delivery {
 
 /// What a worker says, by Kafka's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Word {
+pub(in crate::cluster) enum AckType {
     Accept = 1,
     Release = 2,
     Reject = 3,
@@ -36,7 +36,7 @@ struct Record {
     /// Somebody has said so, and was not refused.
     may_be_accepted: bool,
     may_be_rejected: bool,
-    settled_at: Option<Mono>,
+    acknowledged_at: Option<Mono>,
     /// So many deliveries are counted for good, since then.
     counted: (u8, Mono),
 }
@@ -76,7 +76,7 @@ impl Acquisitions {
         let Delivery { worker, offset, count, term, asked_at } = new;
         let (record, until) = (self.records.entry(offset).or_default(), asked_at.plus(self.lock));
         record.seen += 1;
-        if record.settled_at.is_some_and(|at| at < asked_at) {
+        if record.acknowledged_at.is_some_and(|at| at < asked_at) {
             return broken(
                 Promise::SettledStays,
                 format!("{offset} was settled, and worker {worker} gets it"),
@@ -111,25 +111,25 @@ impl Acquisitions {
     }
 
     /// A worker has said something, and was not told that the record is not its own.
-    pub(in crate::cluster) fn acknowledge_sent(&mut self, of: &Delivery, word: Word) {
+    pub(in crate::cluster) fn acknowledge_sent(&mut self, of: &Delivery, ack_type: AckType) {
         let record = self.records.entry(of.offset).or_default();
-        record.may_be_accepted |= word == Word::Accept;
-        record.may_be_rejected |= word == Word::Reject;
+        record.may_be_accepted |= ack_type == AckType::Accept;
+        record.may_be_rejected |= ack_type == AckType::Reject;
     }
 
     /// What it said at `said_at` is done.
     pub(in crate::cluster) fn acknowledge_succeeded(
         &mut self,
         of: &Delivery,
-        word: Word,
+        ack_type: AckType,
         sent_at: Mono,
         now: Mono,
     ) {
         let record = self.records.entry(of.offset).or_default();
-        match word {
-            Word::Accept | Word::Reject => _ = record.settled_at.get_or_insert(now),
-            Word::Release => record.counted = record.counted.max((of.count, now)),
-            Word::Renew => {
+        match ack_type {
+            AckType::Accept | AckType::Reject => _ = record.acknowledged_at.get_or_insert(now),
+            AckType::Release => record.counted = record.counted.max((of.count, now)),
+            AckType::Renew => {
                 let own = record.held.as_mut().filter(|(held, _)| held.worker == of.worker);
                 own.into_iter().for_each(|(_, until)| *until = sent_at.plus(self.lock));
             }
@@ -174,45 +174,45 @@ mod tests {
     const FIRST: Delivery = Delivery { worker: 1, offset: 7, count: 1, term: Some(2), asked_at: Mono(10) };
     const SECOND: Delivery = Delivery { worker: 2, count: 2, asked_at: Mono(30), ..FIRST };
 
-    fn after(word: Word) -> Acquisitions {
+    fn after(ack_type: AckType) -> Acquisitions {
         let mut acquisitions = Acquisitions::new(3, Duration::from_nanos(100));
         acquisitions.acked(7..8);
         acquisitions.delivered(FIRST, Mono(11)).unwrap();
-        if word != Word::Renew {
+        if ack_type != AckType::Renew {
             acquisitions.released(&FIRST);
         }
-        acquisitions.acknowledge_sent(&FIRST, word);
-        acquisitions.acknowledge_succeeded(&FIRST, word, Mono(19), Mono(20));
+        acquisitions.acknowledge_sent(&FIRST, ack_type);
+        acquisitions.acknowledge_succeeded(&FIRST, ack_type, Mono(19), Mono(20));
         acquisitions
     }
 
     #[test]
     fn a_second_delivery_breaks_a_promise_unless_something_explains_it() {
-        for (word, second, now, promise) in [
-            (Word::Accept, SECOND, 31, Some(Promise::SettledStays)),
-            (Word::Release, SECOND, 31, None),
-            (Word::Release, Delivery { count: 1, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
-            (Word::Release, Delivery { count: 4, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
-            (Word::Release, Delivery { offset: 6, ..FIRST }, 31, Some(Promise::FirstInOrder)),
-            (Word::Renew, SECOND, 115, Some(Promise::OneWorker)),
-            (Word::Renew, SECOND, 120, None),
-            (Word::Renew, Delivery { term: Some(3), ..SECOND }, 31, None),
+        for (ack_type, second, now, promise) in [
+            (AckType::Accept, SECOND, 31, Some(Promise::SettledStays)),
+            (AckType::Release, SECOND, 31, None),
+            (AckType::Release, Delivery { count: 1, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
+            (AckType::Release, Delivery { count: 4, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
+            (AckType::Release, Delivery { offset: 6, ..FIRST }, 31, Some(Promise::FirstInOrder)),
+            (AckType::Renew, SECOND, 115, Some(Promise::OneWorker)),
+            (AckType::Renew, SECOND, 120, None),
+            (AckType::Renew, Delivery { term: Some(3), ..SECOND }, 31, None),
         ] {
-            let found = after(word).delivered(second, Mono(now)).err();
-            assert_eq!(found.map(|found| found.promise), promise, "{word:?}, then {second:?} at {now}");
+            let found = after(ack_type).delivered(second, Mono(now)).err();
+            assert_eq!(found.map(|found| found.promise), promise, "{ack_type:?}, then {second:?} at {now}");
         }
     }
 
     #[test]
     fn what_is_gone_was_accepted_or_has_earned_its_dead_letter() {
-        for (word, letter, promise) in [
-            (Word::Accept, None, None),
-            (Word::Reject, Some(7), None),
-            (Word::Reject, None, Some(Promise::NoneIsLost)),
-            (Word::Release, Some(7), Some(Promise::FewDuplicates)),
+        for (ack_type, letter, promise) in [
+            (AckType::Accept, None, None),
+            (AckType::Reject, Some(7), None),
+            (AckType::Reject, None, Some(Promise::NoneIsLost)),
+            (AckType::Release, Some(7), Some(Promise::FewDuplicates)),
         ] {
-            let found = after(word).emptied(&letter.into_iter().collect()).err();
-            assert_eq!(found.map(|found| found.promise), promise, "{word:?}");
+            let found = after(ack_type).emptied(&letter.into_iter().collect()).err();
+            assert_eq!(found.map(|found| found.promise), promise, "{ack_type:?}");
         }
     }
 }

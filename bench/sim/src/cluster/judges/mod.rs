@@ -5,7 +5,7 @@ mod copies;
 mod disks;
 mod terms;
 
-pub(super) use acquisitions::{Acquisitions, Delivery, Word};
+pub(super) use acquisitions::{AckType, Acquisitions, Delivery};
 pub(super) use copies::{Wanted, judge as judge_copies};
 pub(super) use disks::Disks;
 pub(super) use terms::Terms;

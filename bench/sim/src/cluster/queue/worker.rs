@@ -3,7 +3,7 @@
 use super::{LOCK, QUEUE, Queue, guide};
 use crate::chance::Chance;
 use crate::cluster::guide::Guide;
-use crate::cluster::judges::{Delivery, Word};
+use crate::cluster::judges::{AckType, Delivery};
 use crate::oracle::Promise;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_acknowledge_request::{
@@ -68,12 +68,12 @@ impl Worker {
                 2 => scene.backend.sleep(LOCK * 3 / 2).await,
                 3 => {
                     scene.backend.sleep(LOCK * 3 / 4).await;
-                    self.say(self.held.len(), Word::Renew).await;
+                    self.acknowledge(self.held.len(), AckType::Renew).await;
                     scene.backend.sleep(LOCK * 3 / 4).await;
                 }
-                4..10 => self.say(some, Word::Reject).await,
-                10..30 => self.say(some, Word::Release).await,
-                _ => self.say(some, Word::Accept).await,
+                4..10 => self.acknowledge(some, AckType::Reject).await,
+                10..30 => self.acknowledge(some, AckType::Release).await,
+                _ => self.acknowledge(some, AckType::Accept).await,
             }
         }
         self.hang_up();
@@ -84,13 +84,13 @@ impl Worker {
     pub(super) async fn accept_all(&mut self) {
         self.acquire(100).await;
         while !self.held.is_empty() && !self.queue.scene.book.is_broken() {
-            self.say(self.held.len(), Word::Accept).await;
+            self.acknowledge(self.held.len(), AckType::Accept).await;
             self.acquire(100).await;
         }
     }
 
     /// Takes records and dies; whether one of them comes to its successor, from the same leader and long before its time is over.
-    pub(super) async fn hands_on(&mut self) -> bool {
+    pub(super) async fn redelivers_after_disconnect(&mut self) -> bool {
         self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
         self.hang_up();
@@ -98,7 +98,7 @@ impl Worker {
         self.acquire(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
         let is_early = self.now() < had.asked_at.plus(LOCK);
-        self.say(self.held.len(), Word::Accept).await;
+        self.acknowledge(self.held.len(), AckType::Accept).await;
         is_back && is_early
     }
 
@@ -177,34 +177,34 @@ impl Worker {
     }
 
     /// Says the same of its first records.
-    async fn say(&mut self, count: usize, word: Word) {
-        let (queue, said_at, spoken) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
-        if word != Word::Renew {
+    async fn acknowledge(&mut self, count: usize, ack_type: AckType) {
+        let (queue, sent_at, deliveries) = (self.queue.clone(), self.now(), self.held[..count].to_vec());
+        if ack_type != AckType::Renew {
             self.held.drain(..count).for_each(|one| queue.acquisitions.borrow_mut().released(&one));
         }
-        let said = spoken.iter().map(|one| {
-            let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![word as i8]);
+        let batches = deliveries.iter().map(|one| {
+            let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![ack_type as i8]);
             batch.with_first_offset(one.offset as i64).with_last_offset(one.offset as i64)
         });
-        let part = AcknowledgePartition::default().with_acknowledgement_batches(said.collect());
+        let part = AcknowledgePartition::default().with_acknowledgement_batches(batches.collect());
         let topic = AcknowledgeTopic::default().with_topic_id(queue.id.0).with_partitions(vec![part]);
         let mut request = ShareAcknowledgeRequest::default().with_topics(vec![topic]);
         (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
         let answer: Option<ShareAcknowledgeResponse> = self.guide.ask(Api::ShareAcknowledge, &request).await;
         let code = answer.and_then(|mut answer| Some(answer.responses.pop()?.partitions.pop()?.error_code));
-        queue.scene.whisper(|| format!("{word:?} of {spoken:?}: {code:?}"));
-        queue.scene.count(&format!("queue: {word:?}: {code:?}"), count as u64);
+        queue.scene.whisper(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
+        queue.scene.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
         if code == Some(Code::NotLent.kafka()) {
             return;
         }
-        spoken.iter().for_each(|one| queue.acquisitions.borrow_mut().acknowledge_sent(one, word));
+        deliveries.iter().for_each(|one| queue.acquisitions.borrow_mut().acknowledge_sent(one, ack_type));
         if code != Some(codes::NONE) {
             return self.look_elsewhere().await;
         }
-        spoken.iter().for_each(|one| {
-            queue.acquisitions.borrow_mut().acknowledge_succeeded(one, word, said_at, self.now())
+        deliveries.iter().for_each(|one| {
+            queue.acquisitions.borrow_mut().acknowledge_succeeded(one, ack_type, sent_at, self.now())
         });
-        if word != Word::Renew && !self.held.is_empty() {
+        if ack_type != AckType::Renew && !self.held.is_empty() {
             match self.term_now().await == self.term {
                 true => {
                     self.held.iter().for_each(|one| queue.acquisitions.borrow_mut().marked(one, self.now()))

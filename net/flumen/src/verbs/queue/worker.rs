@@ -82,10 +82,10 @@ async fn process_all(
             Some(command) => run_command(command, job, format, worker).await?,
             None => {
                 if !print(&job, format).await? {
-                    settled(worker.put_back(job).await)?;
+                    ignore_lost_lock(worker.put_back(job).await)?;
                     break;
                 }
-                settled(worker.accept(job).await)?;
+                ignore_lost_lock(worker.accept(job).await)?;
             }
         }
         done += 1;
@@ -126,9 +126,9 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
     let ended = tokio::task::spawn_blocking(move || shell::run(&run, &input)).await;
     let ended = match ended.expect("running a command does not panic") {
         Ok(ended) => ended,
-        Err(error) => return settled(worker.put_back(job).await).and(Err(error)),
+        Err(error) => return ignore_lost_lock(worker.put_back(job).await).and(Err(error)),
     };
-    settled(match ended.code() {
+    ignore_lost_lock(match ended.code() {
         Some(0) => worker.accept(job).await,
         Some(REJECT_EXIT_CODE) => worker.reject(job).await,
         _ => {
@@ -140,7 +140,7 @@ async fn run_command(command: &str, job: Job, format: &Format, worker: &Worker) 
 }
 
 /// Another worker may have the record by now, or its queue was recreated: neither is a reason to stop.
-fn settled(result: Result<()>) -> Result<()> {
+fn ignore_lost_lock(result: Result<()>) -> Result<()> {
     match result {
         Err(error) if matches!(error.code, Code::NotLent | Code::UnknownTopic) => {
             print::note(&format!("note: {error}"));
