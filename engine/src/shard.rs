@@ -23,7 +23,7 @@ mod retention;
 mod retire;
 mod room;
 mod scrub;
-mod sharing;
+mod share_maintenance;
 mod standing;
 mod survey;
 mod watch;
@@ -36,8 +36,8 @@ use members::Way;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
 use room::Room;
-pub use sharing::Dead;
-use sharing::Tended;
+pub use share_maintenance::DeadLetterRange;
+use share_maintenance::ShareMaintenance;
 pub use standing::{Behind, ShardStanding};
 use watch::Watch;
 
@@ -135,7 +135,7 @@ pub struct Shard<B: IoBackend> {
     ended: Cell<bool>,
     figures: Figures,
     /// Partitions that are queues at work.
-    tended: Tended,
+    tended: ShareMaintenance,
     room: Room,
     retention: RetentionState,
     /// The largest batch that this directory's journal takes.

@@ -102,7 +102,7 @@ impl<B: IoBackend> Shard<B> {
             return Ok(());
         }
         let open = Command::Open { name: share.name.clone(), start, deletes_acknowledged: takes };
-        self.commit_of(partition, partition.propose_share(&share.name, &open)?).await
+        self.await_commit(partition, partition.propose_share(&share.name, &open)?).await
     }
 
     /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
@@ -136,7 +136,7 @@ impl<B: IoBackend> Shard<B> {
             start.map(|start| Command::Open { name: share.into(), start, deletes_acknowledged: false });
         let proposed = close.iter().chain(&open).map(|command| partition.propose_share(share, command));
         match proposed.collect::<Result<Vec<_>>>()?.pop() {
-            Some(last) => self.commit_of(partition, last).await,
+            Some(last) => self.await_commit(partition, last).await,
             None => Ok(()),
         }
     }
@@ -235,7 +235,7 @@ impl<B: IoBackend> Shard<B> {
                 acquisitions.skip_gap(gap, bounds)
             })?;
         self.tended.add(partition.raft_group());
-        self.commit_of(partition, partition.propose_states(share, states.unwrap_or_default())?).await
+        self.await_commit(partition, partition.propose_states(share, states.unwrap_or_default())?).await
     }
 
     /// Refuses what a worker says of records that it does not have at this moment, which [`Shard::settle_lent`] would forgive.
@@ -278,7 +278,7 @@ impl<B: IoBackend> Shard<B> {
         }
         // Without a fate it waits for what was said before.
         self.tended.add(partition.raft_group());
-        self.commit_of(partition, partition.propose_states(share, states)?).await
+        self.await_commit(partition, partition.propose_states(share, states)?).await
     }
 
     /// A line to a worker has ended: others get at once what went over it.
@@ -287,8 +287,8 @@ impl<B: IoBackend> Shard<B> {
     /// As [`Shard::settle_lent`].
     pub async fn leave_queue(&self, partition: &Rc<Partition<B>>, connection: u64) -> Result<()> {
         for share in partition.share_names() {
-            if let Some(taker) = self.give_up(partition, &share, Some(connection))? {
-                self.commit_of(partition, taker).await?;
+            if let Some(taker) = self.release_expired(partition, &share, Some(connection))? {
+                self.await_commit(partition, taker).await?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::follow::birth_point;
 use super::install::CatchUpState;
 use super::retention::RetentionState;
 use super::room::Room;
-use super::sharing::Tended;
+use super::share_maintenance::ShareMaintenance;
 use super::watch::Watch;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::control::Control;
@@ -209,7 +209,7 @@ impl<B: IoBackend> Shard<B> {
             closing: Cell::new(false),
             ended: Cell::new(false),
             figures: Figures::default(),
-            tended: Tended::default(),
+            tended: ShareMaintenance::default(),
             retention: RetentionState::default(),
             room: Room::default(),
             batch_bytes_max,

@@ -40,7 +40,7 @@ impl<B: IoBackend> Shard<B> {
         let shard = self.clone();
         drop(self.backend.spawn(async move { shard.run_clock().await }));
         let shard = self.clone();
-        drop(self.backend.spawn(async move { shard.run_sharing().await }));
+        drop(self.backend.spawn(async move { shard.run_share_maintenance().await }));
     }
 
     fn task<F>(self: &Rc<Self>, failed: impl FnOnce(Error) + 'static, make: impl FnOnce(Rc<Self>) -> F)

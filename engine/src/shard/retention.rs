@@ -132,7 +132,7 @@ impl<B: IoBackend> Shard<B> {
         let (mut before, mut pass) = (self.retention.replicas.take(), Pass::default());
         for slice in self.partitions().chunks(SLICE) {
             for partition in slice {
-                self.tend_if_shared(partition);
+                self.schedule_share_maintenance(partition);
                 let key = (partition.raft_group(), partition.log.state().replica);
                 let mut state = before.remove(&key).unwrap_or_default();
                 self.retain(partition, &mut state, &mut pass).await;

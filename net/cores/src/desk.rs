@@ -4,11 +4,11 @@
 
 mod ahead;
 mod append;
+mod dead_letters;
 mod defaults;
 mod fetch;
 mod gaps;
 mod inquiries;
-mod letters;
 mod orders;
 mod queue;
 pub(crate) mod readers;

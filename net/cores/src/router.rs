@@ -136,7 +136,7 @@ impl<B: IoBackend> Router<B> {
     pub fn open(self: &Rc<Self>, shard: Rc<Shard<B>>) {
         let desk = Desk::new(shard.clone(), Rc::downgrade(self));
         drop(self.backend.spawn(desk.clone().run()));
-        drop(self.backend.spawn(desk.clone().run_letters()));
+        drop(self.backend.spawn(desk.clone().run_dead_letter_writer()));
         if shard.id() == CONTROLLER && !self.is_alone() {
             drop(self.backend.spawn(Steward::new(self.clone(), desk.clone()).run()));
             drop(self.backend.spawn(self.clone().listen_to_nodes(shard.clone())));

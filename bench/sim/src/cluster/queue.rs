@@ -27,9 +27,9 @@ use std::time::Duration;
 use worker::Worker;
 
 const QUEUE: &str = "jobs";
-const LETTERS: &str = "dlq.jobs";
+const DEAD_LETTERS: &str = "dlq.jobs";
 /// The oracle knows nothing of them.
-pub(super) const TOPICS: [&str; 2] = [QUEUE, LETTERS];
+pub(super) const TOPICS: [&str; 2] = [QUEUE, DEAD_LETTERS];
 const LOCK: Duration = Duration::from_secs(1);
 const DELIVERIES_MAX: u8 = 3;
 
@@ -154,10 +154,12 @@ impl Queue {
             scene
                 .report(Promise::EmptyIsEmpty, format!("{QUEUE} is empty, and {}", self.stored().join(", ")));
         }
-        let read = async |guide: &mut Guide| letters(scene, guide).await;
-        if let Some(letters) = insist(scene, LETTERS, (Promise::Heals, "cannot be read"), read).await {
-            scene.count("queue: dead letters", letters.len() as u64);
-            self.judge(self.acquisitions.borrow().emptied(&letters));
+        let read = async |guide: &mut Guide| dead_letters(scene, guide).await;
+        if let Some(dead_letters) =
+            insist(scene, DEAD_LETTERS, (Promise::Heals, "cannot be read"), read).await
+        {
+            scene.count("queue: dead letters", dead_letters.len() as u64);
+            self.judge(self.acquisitions.borrow().emptied(&dead_letters));
         }
     }
 
@@ -172,8 +174,8 @@ impl Queue {
 }
 
 /// The offsets that the dead letters name.
-async fn letters(scene: &Rc<Scene>, guide: &mut Guide) -> Option<BTreeSet<u64>> {
-    let is_there = verify::topics(scene, guide.node()).await.ok()?.contains_key(LETTERS);
+async fn dead_letters(scene: &Rc<Scene>, guide: &mut Guide) -> Option<BTreeSet<u64>> {
+    let is_there = verify::topics(scene, guide.node()).await.ok()?.contains_key(DEAD_LETTERS);
     let end = if is_there { offset_of(guide, LATEST).await? } else { 0 };
     let (mut named, mut next, mut scratch) = (BTreeSet::new(), 0, Vec::new());
     while next < end {

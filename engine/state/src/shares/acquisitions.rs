@@ -434,7 +434,11 @@ impl Acquisitions {
 /// What a verdict makes of records that were delivered so often.
 fn state(ack_type: AcknowledgeType, deliveries: u8, rules: &Rules, now: UnixMillis) -> RecordState {
     let given_up = |reason| {
-        if rules.has_letters { RecordState::Dead { deliveries, reason } } else { RecordState::Acknowledged }
+        if rules.has_dead_letters {
+            RecordState::Dead { deliveries, reason }
+        } else {
+            RecordState::Acknowledged
+        }
     };
     let after = match ack_type {
         AcknowledgeType::Accept => return RecordState::Acknowledged,

@@ -54,7 +54,7 @@ pub struct Rules {
     /// Offsets from the first unsettled record to the last that is lent.
     pub window: u64,
     /// What is given up becomes a dead letter. Where nothing is deleted by that, it is only passed by.
-    pub has_letters: bool,
+    pub has_dead_letters: bool,
 }
 
 impl Rules {
@@ -65,7 +65,7 @@ impl Rules {
         retry_ms: 0,
         lock: Duration::from_secs(30),
         window: SHARE_GROUP_WINDOW_RECORDS.0,
-        has_letters: false,
+        has_dead_letters: false,
     };
 
     /// Of a group with these terms; `owned` are the settings of the queue if it owns it.
@@ -76,7 +76,7 @@ impl Rules {
             retry_ms: queue.retry_ms(),
             lock: queue.lock(),
             window: SHARE_WINDOW_RECORDS,
-            has_letters: true,
+            has_dead_letters: true,
         });
         Rules {
             deliveries_max: terms.deliveries_max.unwrap_or(usual.deliveries_max),

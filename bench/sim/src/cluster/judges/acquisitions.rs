@@ -143,17 +143,17 @@ impl Acquisitions {
     }
 
     /// The queue is empty, no worker waits for an answer, and these offsets have dead letters.
-    pub(in crate::cluster) fn emptied(&self, letters: &BTreeSet<u64>) -> Result<(), Violation> {
+    pub(in crate::cluster) fn emptied(&self, dead_letters: &BTreeSet<u64>) -> Result<(), Violation> {
         let unseen = Record::default();
-        for offset in self.acked.union(letters) {
+        for offset in self.acked.union(dead_letters) {
             let record = self.records.get(offset).unwrap_or(&unseen);
-            if !letters.contains(offset) && !record.may_be_accepted {
+            if !dead_letters.contains(offset) && !record.may_be_accepted {
                 return broken(
                     Promise::NoneIsLost,
                     format!("{offset} is gone, not accepted and without a dead letter"),
                 );
             }
-            let is_used_up = letters.contains(offset) && !record.may_be_rejected;
+            let is_used_up = dead_letters.contains(offset) && !record.may_be_rejected;
             let counted = if is_used_up { self.deliveries_max } else { record.counted.0 };
             if u64::from(counted) > record.seen + self.unanswered {
                 let (seen, lost) = (record.seen, self.unanswered);
@@ -205,13 +205,13 @@ mod tests {
 
     #[test]
     fn what_is_gone_was_accepted_or_has_earned_its_dead_letter() {
-        for (ack_type, letter, promise) in [
+        for (ack_type, dead_letter, promise) in [
             (AckType::Accept, None, None),
             (AckType::Reject, Some(7), None),
             (AckType::Reject, None, Some(Promise::NoneIsLost)),
             (AckType::Release, Some(7), Some(Promise::FewDuplicates)),
         ] {
-            let found = after(ack_type).emptied(&letter.into_iter().collect()).err();
+            let found = after(ack_type).emptied(&dead_letter.into_iter().collect()).err();
             assert_eq!(found.map(|found| found.promise), promise, "{ack_type:?}");
         }
     }

@@ -81,7 +81,7 @@ pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
         ));
     }
     let records = match ask.topic(&format!("{DEAD_LETTERS_BEFORE}{name}")) {
-        Ok(letters) => Redrive::new(ask, queue, &letters)?.move_all(&letters)?,
+        Ok(dead_letters) => Redrive::new(ask, queue, &dead_letters)?.move_all(&dead_letters)?,
         Err(error) if error.code == Code::UnknownTopic => 0,
         Err(error) => return Err(error),
     };
@@ -91,8 +91,8 @@ pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
 }
 
 impl Redrive {
-    fn new(mut ask: Ask, queue: TopicMetadata, letters: &TopicMetadata) -> Result<Redrive> {
-        let subscription = format!("flumen-redrive.{}", letters.id.0.simple());
+    fn new(mut ask: Ask, queue: TopicMetadata, dead_letters: &TopicMetadata) -> Result<Redrive> {
+        let subscription = format!("flumen-redrive.{}", dead_letters.id.0.simple());
         let lock = retrying(|| {
             let mut lock = connect_for(FrameKind::Readers, ask.server(), &settings())?;
             if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0
@@ -117,13 +117,13 @@ impl Redrive {
         })
     }
 
-    fn move_all(mut self, letters: &TopicMetadata) -> Result<u64> {
+    fn move_all(mut self, dead_letters: &TopicMetadata) -> Result<u64> {
         let fetch = FetchPositionsRequest { subscription: self.subscription.clone() };
         let unfinished = match self.ask.node(&fetch) {
             Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
             reply => reply?.positions,
         };
-        for source in &letters.partitions {
+        for source in &dead_letters.partitions {
             // Jobs that fail again during this run stay dead letters.
             let end = self.ask.offset(source, OffsetOf::Latest)?.unwrap_or_default();
             if let Some(stored) = unfinished.iter().find(|stored| stored.group == source.group)
@@ -279,14 +279,15 @@ impl Redrive {
 }
 
 impl Job {
-    fn of(letter: &Record<'_>) -> Job {
-        let headers = letter.headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
+    fn of(dead_letter: &Record<'_>) -> Job {
+        let headers =
+            dead_letter.headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec)));
         let mut headers: Vec<_> = headers.collect();
         if let Some(added) = headers.iter().rposition(|(key, _)| key == b"__dlq.errors.topic") {
             headers.truncate(added);
         }
-        let (key, value) = (letter.key.map(<[u8]>::to_vec), letter.value.map(<[u8]>::to_vec));
-        Job { offset: letter.offset, key, value, headers }
+        let (key, value) = (dead_letter.key.map(<[u8]>::to_vec), dead_letter.value.map(<[u8]>::to_vec));
+        Job { offset: dead_letter.offset, key, value, headers }
     }
 
     /// An upper bound of its size in a batch, including the batch's header.

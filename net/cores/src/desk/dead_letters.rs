@@ -6,7 +6,7 @@ use crate::request::{AlterTopic, Append, CreateTopic};
 use crate::router::Router;
 use bytes::{Bytes, BytesMut};
 use flumen_engine::shares::DeadLetterReason;
-use flumen_engine::{Acks, Dead};
+use flumen_engine::{Acks, DeadLetterRange};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::batch::{BatchBuilder, BatchView, Batches, Compression};
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -24,9 +24,9 @@ const RETRY_RECORD_AFTER: Duration = Duration::from_secs(15);
 /// The largest batch after decompression: what the native client can open.
 const UNCOMPRESSED_BYTES_MAX: usize = 16 * ORDINARY_BATCH_BYTES_MAX;
 /// How often it is looked whether this node knows the topic that was just made.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long it may take to hear of it.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dead-letter topic of a queue.
 struct DeadLetterTopic {
@@ -59,16 +59,16 @@ impl From<Error> for WriteFailure {
 
 impl<B: IoBackend> Desk<B> {
     /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
-    pub(crate) async fn run_letters(self: Rc<Self>) {
+    pub(crate) async fn run_dead_letter_writer(self: Rc<Self>) {
         // For each partition with a failure: records below the offset are skipped until the time.
         let mut skipped: BTreeMap<RaftGroupId, (Offset, Mono)> = BTreeMap::new();
         let backend = self.shard.backend();
         loop {
             let current = |raft_group| skipped.get(&raft_group).filter(|(_, until)| *until > backend.now());
             let from = |raft_group| current(raft_group).map_or(Offset(0), |(from, _)| *from);
-            let Some(dead) = self.shard.next_dead(from).await else { return };
+            let Some(dead) = self.shard.next_dead_letters(from).await else { return };
             skipped.retain(|_, (_, until)| *until > backend.now());
-            if let Err(WriteFailure { error, resume_at }) = self.write_letters(&dead).await {
+            if let Err(WriteFailure { error, resume_at }) = self.write_dead_letters(&dead).await {
                 tracing::warn!(queue = %dead.share, partition = dead.partition.number().0, from = dead.range.start.0, %error,
                     "failed to write a dead letter; the job stays in its queue and the write is retried");
                 let (from, wait) = match resume_at {
@@ -81,11 +81,11 @@ impl<B: IoBackend> Desk<B> {
         }
     }
 
-    async fn write_letters(&self, dead: &Dead<B>) -> std::result::Result<(), WriteFailure> {
+    async fn write_dead_letters(&self, dead: &DeadLetterRange<B>) -> std::result::Result<(), WriteFailure> {
         let router = self.router()?;
         let runs = self.shard.read(&dead.partition, dead.range.start, 1).await?;
         let Some(batch) = runs.first().and_then(|run| Batches::new(run).next()) else {
-            return Ok(self.shard.bury_lost(dead).await?);
+            return Ok(self.shard.skip_lost_dead_letters(dead).await?);
         };
         let end = dead.range.end.min(batch.next_offset());
         let topic = self.dead_letter_topic(&router, dead).await?;
@@ -103,7 +103,7 @@ impl<B: IoBackend> Desk<B> {
                     break;
                 }
             };
-            if let Err(error) = self.write_letter(&router, &topic, dead, &batch, &record).await {
+            if let Err(error) = self.write_dead_letter(&router, &topic, dead, &batch, &record).await {
                 failed = Some(WriteFailure::before(record.offset.plus(1), error));
                 break;
             }
@@ -112,50 +112,54 @@ impl<B: IoBackend> Desk<B> {
         // What is written is not written again, and no letter is owed for offsets that a repair has left without records.
         let written_to = if failed.is_none() { end } else { written_to };
         if written_to > dead.range.start {
-            self.shard.bury(dead, written_to).await?;
+            self.shard.complete_dead_letters(dead, written_to).await?;
         }
         failed.map_or(Ok(()), Err)
     }
 
-    async fn write_letter(
+    async fn write_dead_letter(
         &self,
         router: &Rc<Router<B>>,
         topic: &DeadLetterTopic,
-        dead: &Dead<B>,
+        dead: &DeadLetterRange<B>,
         batch: &BatchView<'_>,
         record: &Record<'_>,
     ) -> Result<()> {
         let time = timestamp_for(&topic.settings, record.timestamp, self.shard.timestamp());
         let bytes_max = topic.settings.batch_bytes_max(self.shard.limits());
         let plain = BatchBuilder::new(bytes_max.min(ORDINARY_BATCH_BYTES_MAX), Compression::None)?;
-        let letter = match letter(dead, record, time, plain) {
+        let dead_letter = match dead_letter(dead, record, time, plain) {
             // The job's consumers can decompress its codec.
             Err(error) if error.code == Code::BatchTooLarge => {
                 let builder = BatchBuilder::new(0, batch.compression())?;
-                letter(dead, record, time, builder.with_uncompressed_limit(2 * UNCOMPRESSED_BYTES_MAX))?
+                dead_letter(dead, record, time, builder.with_uncompressed_limit(2 * UNCOMPRESSED_BYTES_MAX))?
             }
-            letter => letter?,
+            dead_letter => dead_letter?,
         };
-        if letter.len() > bytes_max {
+        if dead_letter.len() > bytes_max {
             let message = format!(
                 "the dead letter of offset {} has {} bytes, over the limit of {bytes_max}: raise max.message.bytes of \
                  {DEAD_LETTERS_BEFORE}{}",
                 record.offset,
-                letter.len(),
+                dead_letter.len(),
                 dead.share
             );
             return Err(Error::new(Code::BatchTooLarge, message));
         }
-        let nobody = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
-        let (node, shard) = router.place_of(&self.shard.view(), topic.partition).ok_or_else(nobody)?;
-        let batches = vec![(topic.partition, BytesMut::from(letter))];
+        let no_leader = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
+        let (node, shard) = router.place_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
+        let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
         let done = router.ask_at(node, shard, Append { batches, acks: Acks::Quorum }).await?;
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())
     }
 
     /// Creates the topic if it is missing. If a client has created it, sets what the client has left to the node's defaults:
     /// those would delete dead letters that no operator has seen.
-    async fn dead_letter_topic(&self, router: &Rc<Router<B>>, dead: &Dead<B>) -> Result<DeadLetterTopic> {
+    async fn dead_letter_topic(
+        &self,
+        router: &Rc<Router<B>>,
+        dead: &DeadLetterRange<B>,
+    ) -> Result<DeadLetterTopic> {
         let name = format!("{DEAD_LETTERS_BEFORE}{}", dead.share);
         let bytes_max = dead.partition.settings().batch_bytes_max(self.shard.limits());
         let bytes_max = bytes_max.max(ORDINARY_BATCH_BYTES_MAX).to_string();
@@ -192,11 +196,11 @@ impl<B: IoBackend> Desk<B> {
 
     async fn wait_for_metadata<T>(&self, topic: &str, find: impl Fn() -> Option<T>) -> Result<T> {
         let backend = self.shard.backend();
-        let until = backend.now().plus(HEARD_WITHIN);
+        let until = backend.now().plus(METADATA_TIMEOUT);
         loop {
             match find() {
                 Some(found) => return Ok(found),
-                None if backend.now() < until => backend.sleep(LOOK_EVERY).await,
+                None if backend.now() < until => backend.sleep(METADATA_POLL_INTERVAL).await,
                 None => {
                     let message = format!("this node has not received the metadata of topic {topic} yet");
                     return Err(Error::new(Code::NotReady, message));
@@ -215,8 +219,8 @@ fn timestamp_for(settings: &TopicSettings, job: UnixMillis, now: UnixMillis) -> 
 }
 
 /// The record as it was, behind headers in Kafka's words.
-fn letter<B: IoBackend>(
-    dead: &Dead<B>,
+fn dead_letter<B: IoBackend>(
+    dead: &DeadLetterRange<B>,
     record: &Record<'_>,
     time: UnixMillis,
     mut builder: BatchBuilder,
@@ -227,7 +231,7 @@ fn letter<B: IoBackend>(
     };
     let partition = dead.partition.number().to_string();
     let (offset, deliveries) = (record.offset.to_string(), dead.deliveries.to_string());
-    let said = [
+    let origin = [
         ("__dlq.errors.topic", &*dead.share),
         ("__dlq.errors.partition", &partition),
         ("__dlq.errors.offset", &offset),
@@ -237,7 +241,7 @@ fn letter<B: IoBackend>(
     ];
     let mut headers: Vec<(&[u8], Option<&[u8]>)> =
         record.headers.map(|header| (header.key, header.value)).collect();
-    headers.extend(said.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))));
+    headers.extend(origin.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))));
     let original_time = record.timestamp.0.to_string();
     if time > record.timestamp.max(UnixMillis(0)) {
         headers.push((b"__dlq.errors.timestamp", Some(original_time.as_bytes())));

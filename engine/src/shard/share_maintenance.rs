@@ -17,18 +17,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often it is looked after partitions of which somebody has records.
-const TEND_EVERY: Duration = Duration::from_millis(250);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Partitions that are looked after.
 #[derive(Default)]
-pub(super) struct Tended {
+pub(super) struct ShareMaintenance {
     raft_groups: RefCell<BTreeSet<RaftGroupId>>,
     more: Notify,
     /// Records may wait for their dead letters.
-    died: Notify,
+    dead_letters_pending: Notify,
 }
 
-impl Tended {
+impl ShareMaintenance {
     pub(super) fn add(&self, raft_group: RaftGroupId) {
         if self.raft_groups.borrow_mut().insert(raft_group) {
             self.more.notify_one();
@@ -37,12 +37,12 @@ impl Tended {
 
     pub(super) fn close(&self) {
         self.more.notify_one();
-        self.died.notify_one();
+        self.dead_letters_pending.notify_one();
     }
 }
 
 /// Records that are given up, and wait for their dead letters.
-pub struct Dead<B: IoBackend> {
+pub struct DeadLetterRange<B: IoBackend> {
     /// Their partition.
     pub partition: Rc<Partition<B>>,
     /// The share group that has given them up.
@@ -62,7 +62,7 @@ impl<B: IoBackend> Shard<B> {
         Now { mono: self.backend.now(), wall: self.corrected_time() }
     }
 
-    pub(super) async fn commit_of(
+    pub(super) async fn await_commit(
         &self,
         partition: &Rc<Partition<B>>,
         taker: Taker<Result<()>>,
@@ -73,36 +73,37 @@ impl<B: IoBackend> Shard<B> {
         taker.take().await.unwrap_or_else(closing)
     }
 
-    pub(super) fn give_up(
+    pub(super) fn release_expired(
         &self,
         partition: &Partition<B>,
         share: &str,
         ended: Option<u64>,
     ) -> Result<Option<Taker<Result<()>>>> {
         let now = self.delivery_time();
-        let fates = partition
-            .with_acquisitions(share, now, |lending, _, rules| lending.expired(ended, rules, now))?;
-        match fates.filter(|fates| !fates.is_empty()) {
-            Some(fates) => partition.propose_states(share, fates).map(Some),
+        let states = partition.with_acquisitions(share, now, |acquisitions, _, rules| {
+            acquisitions.expired(ended, rules, now)
+        })?;
+        match states.filter(|states| !states.is_empty()) {
+            Some(states) => partition.propose_states(share, states).map(Some),
             None => Ok(None),
         }
     }
 
     /// Looks after partitions of which somebody has records, until the shard ends.
-    pub(super) async fn run_sharing(&self) {
+    pub(super) async fn run_share_maintenance(&self) {
         while !self.closing.get() {
             if self.tended.raft_groups.borrow().is_empty() {
                 self.tended.more.notified().await;
                 continue;
             }
-            self.backend.sleep(TEND_EVERY).await;
+            self.backend.sleep(MAINTENANCE_INTERVAL).await;
             let raft_groups = self.tended.raft_groups.borrow().clone();
             for raft_group in raft_groups {
                 let partition = self.partitions.borrow().get(&raft_group).cloned();
                 let mut is_used = false;
                 if let Some(partition) = partition {
                     partition.measure_deleted(&self.backend, self.log.budget()).await;
-                    is_used = self.tend(&partition) || partition.needs_measuring();
+                    is_used = self.maintain(&partition) || partition.needs_measuring();
                 }
                 if !is_used {
                     self.tended.raft_groups.borrow_mut().remove(&raft_group);
@@ -113,7 +114,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Whoever begins to lead looks after what the one before it has left.
-    pub(super) fn tend_if_shared(&self, partition: &Partition<B>) {
+    pub(super) fn schedule_share_maintenance(&self, partition: &Partition<B>) {
         if partition.is_serving() && (!partition.share_names().is_empty() || partition.needs_measuring()) {
             self.tended.add(partition.raft_group());
         }
@@ -141,14 +142,15 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Whether it is to be looked after once more.
-    fn tend(&self, partition: &Partition<B>) -> bool {
+    fn maintain(&self, partition: &Partition<B>) -> bool {
         let mut is_used = false;
         for share in partition.share_names() {
-            let gone = self.give_up(partition, &share, None);
-            let state = partition.with_acquisitions(&share, self.delivery_time(), |lending, wanted, _| {
-                let is_passed = wanted.start < wanted.log_start;
-                (!lending.is_idle(), lending.dead(wanted.log_start).is_some(), is_passed)
-            });
+            let gone = self.release_expired(partition, &share, None);
+            let state =
+                partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, bounds, _| {
+                    let is_passed = bounds.start < bounds.log_start;
+                    (!acquisitions.is_idle(), acquisitions.dead(bounds.log_start).is_some(), is_passed)
+                });
             let (Ok(_), Ok(Some((has_some, has_dead, is_passed)))) = (gone, state) else { return false };
             is_used |= has_some || is_passed;
             // What was deleted is nobody's any more, and no dead letter is owed for it.
@@ -156,7 +158,7 @@ impl<B: IoBackend> Shard<B> {
                 return false;
             }
             if has_dead {
-                self.tended.died.notify_one();
+                self.tended.dead_letters_pending.notify_one();
             }
         }
         let to = partition.acknowledged_to();
@@ -170,28 +172,32 @@ impl<B: IoBackend> Shard<B> {
 
     /// Waits for the next records that need dead letters, at or after the offset that `from` returns for their partition. `None`
     /// when the shard ends.
-    pub async fn next_dead(&self, from: impl Fn(RaftGroupId) -> Offset) -> Option<Dead<B>> {
+    pub async fn next_dead_letters(
+        &self,
+        from: impl Fn(RaftGroupId) -> Offset,
+    ) -> Option<DeadLetterRange<B>> {
         while !self.closing.get() {
             let raft_groups = self.tended.raft_groups.borrow().clone();
             let mut partitions =
                 raft_groups.iter().filter_map(|raft_group| self.partitions.borrow().get(raft_group).cloned());
-            if let Some(dead) =
-                partitions.find_map(|partition| self.dead_of(&partition, from(partition.raft_group())))
+            if let Some(dead) = partitions
+                .find_map(|partition| self.dead_letters_of(&partition, from(partition.raft_group())))
             {
                 return Some(dead);
             }
-            self.tended.died.notified().await;
+            self.tended.dead_letters_pending.notified().await;
         }
         None
     }
 
-    fn dead_of(&self, partition: &Rc<Partition<B>>, from: Offset) -> Option<Dead<B>> {
+    fn dead_letters_of(&self, partition: &Rc<Partition<B>>, from: Offset) -> Option<DeadLetterRange<B>> {
         let from = from.max(partition.log_start());
         partition.share_names().into_iter().find_map(|share| {
-            let dead =
-                partition.with_acquisitions(&share, self.delivery_time(), |lending, _, _| lending.dead(from));
+            let dead = partition.with_acquisitions(&share, self.delivery_time(), |acquisitions, _, _| {
+                acquisitions.dead(from)
+            });
             let (range, deliveries, reason) = dead.ok()???;
-            Some(Dead { partition: partition.clone(), share, range, deliveries, reason })
+            Some(DeadLetterRange { partition: partition.clone(), share, range, deliveries, reason })
         })
     }
 
@@ -199,10 +205,10 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::ReadFailed`] if they were not; otherwise as [`Shard::settle_lent`].
-    pub async fn bury_lost(&self, dead: &Dead<B>) -> Result<()> {
+    pub async fn skip_lost_dead_letters(&self, dead: &DeadLetterRange<B>) -> Result<()> {
         let first = dead.range.start;
         match dead.partition.gap_end(first).max(dead.partition.log_start()) {
-            end if end > first => self.bury(dead, end).await,
+            end if end > first => self.complete_dead_letters(dead, end).await,
             _ => Err(Error::new(Code::ReadFailed, format!("failed to read the record at offset {first}"))),
         }
     }
@@ -211,9 +217,9 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// As [`Shard::settle_lent`].
-    pub async fn bury(&self, dead: &Dead<B>, to: Offset) -> Result<()> {
-        let fates = vec![(dead.range.start..to.min(dead.range.end), RecordState::Acknowledged)];
+    pub async fn complete_dead_letters(&self, dead: &DeadLetterRange<B>, to: Offset) -> Result<()> {
+        let states = vec![(dead.range.start..to.min(dead.range.end), RecordState::Acknowledged)];
         let partition = &dead.partition;
-        self.commit_of(partition, partition.propose_states(&dead.share, fates)?).await
+        self.await_commit(partition, partition.propose_states(&dead.share, states)?).await
     }
 }
