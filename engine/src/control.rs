@@ -6,7 +6,7 @@ mod features;
 mod liveness;
 mod topics;
 
-use crate::groups::Desk;
+use crate::groups::GroupCoordinator;
 use crate::metadata::{Command, Init, Metadata, MetadataView, Outcome};
 use crate::offsets::{self, Offsets};
 use crate::oneshot::Taker;
@@ -115,7 +115,7 @@ pub struct Control<B: IoBackend> {
     /// Subscriptions' positions.
     pub offsets: ReplicatedStateMachine<B, Offsets>,
     /// Consumer groups.
-    pub(crate) desk: Desk,
+    pub(crate) desk: GroupCoordinator,
     node: NodeId,
     /// Where each shard, by number, takes its news from.
     inboxes: RefCell<Vec<LocalQueue<Follow>>>,
@@ -146,7 +146,7 @@ impl<B: IoBackend> Control<B> {
             node,
             metadata,
             offsets: positions,
-            desk: Desk::new(limits),
+            desk: GroupCoordinator::new(limits),
             inboxes: RefCell::default(),
             followed: RefCell::default(),
             refilled: RefCell::default(),

@@ -2,11 +2,11 @@
 //! builds one of the questions here; it is answered by [`crate::Shard::ask`] on shard 0.
 
 mod consumers;
-mod desk;
+mod coordinator;
 mod leading;
 mod queues;
 mod settings;
 mod share_groups;
 
-pub(crate) use desk::Desk;
+pub(crate) use coordinator::GroupCoordinator;
 pub use flumen_state::groups::*;

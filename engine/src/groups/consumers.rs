@@ -1,6 +1,6 @@
 //! Groups whose partitions the coordinator shares (KIP-848), at its desk: what their members say, and what admins ask.
 
-use super::desk::closing;
+use super::coordinator::closing;
 use super::{
     Answer, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroups, Now,
 };

@@ -1,7 +1,7 @@
 //! Which node coordinates the consumer groups: whoever leads their log, from the moment at which it knows all that is durable.
 //! Members go on with it as if nothing had happened. It looks after the groups' time too, since nobody else may.
 
-use super::desk::closing;
+use super::coordinator::closing;
 use super::{Coordinator, Settings};
 use crate::control::Control;
 use crate::metadata::Metadata;

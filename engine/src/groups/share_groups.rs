@@ -21,7 +21,7 @@ const HEARD_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1
 
 /// What the desk knows of share groups beside what is durable.
 #[derive(Default)]
-pub(super) struct ShareDesk {
+pub(super) struct ShareGroups {
     pub(super) members: RefCell<ShareMembers>,
     /// Groups with a change under way. Each is stored whole, so the next change waits for it.
     changing: RefCell<BTreeSet<String>>,
@@ -31,9 +31,9 @@ pub(super) struct ShareDesk {
 }
 
 /// A change under way, until this is dropped.
-struct Changing<'a>(&'a ShareDesk, &'a str);
+struct Changing<'a>(&'a ShareGroups, &'a str);
 
-impl ShareDesk {
+impl ShareGroups {
     pub(super) fn take_over(&self, offsets: &Offsets, now: Mono) {
         let mut generations = offsets.subscriptions().filter_map(|(_, group)| group.generation());
         if generations.any(Generation::is_of_share_group) {

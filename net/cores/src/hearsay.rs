@@ -1,10 +1,10 @@
 //! A node has no replica of most partitions of a large cluster, and must still tell clients who leads them. So it asks each other
 //! node what that one leads, and is answered when it changes.
 
-use crate::desk::Desk;
 use crate::leaders::Witness;
 use crate::moves::{Leaderships, LedThere};
 use crate::router::{CONTROLLER, Router};
+use crate::service::ShardService;
 use flumen_engine::{Leadership, Shard};
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -59,7 +59,7 @@ impl<B: IoBackend> Router<B> {
     }
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn leaderships(self: Rc<Self>, Leaderships(known): Leaderships) -> Result<LedThere> {
         let router = self.router()?;
         let leaders = router.leaders();

@@ -2,8 +2,8 @@
 //! requests. So each node scans the partitions that it leads, long-polls the other nodes for their results, and sends the union
 //! to its cores. Only out-of-sync replicas are listed: a healthy cluster exchanges nothing.
 
-use crate::desk::Desk;
 use crate::router::{CONTROLLER, Router};
+use crate::service::ShardService;
 use flumen_engine::Shard;
 use flumen_io::IoBackend;
 use flumen_io::local::{Notify, timeout};
@@ -114,7 +114,7 @@ impl<B: IoBackend> Router<B> {
     }
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn out_of_sync(self: Rc<Self>, request: OutOfSync) -> Result<OutOfSyncReport> {
         let OutOfSync::Node(known) = request else {
             return Ok(OutOfSyncReport { version: 0, replicas: self.shard().out_of_sync().await });

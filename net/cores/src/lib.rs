@@ -4,7 +4,6 @@
 //! client's protocol; `FORMAT.md` has what nodes say.
 #![forbid(unsafe_code)]
 
-mod desk;
 mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
@@ -19,11 +18,10 @@ mod queue;
 mod recover;
 mod request;
 mod router;
+mod service;
 mod share;
 mod steward;
 
-pub use desk::readers::{NoteReader, READER_TOLD_EVERY};
-pub use desk::{Desk, REFUSED_WAIT};
 pub use fetching::{FetchBounds, Ticket, only};
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
@@ -37,6 +35,8 @@ pub use request::{
     OffsetsByTime, Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};
+pub use service::readers::{NoteReader, READER_TOLD_EVERY};
+pub use service::{REFUSED_WAIT, ShardService};
 pub use share::{
     AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared, ShareAcquireParams,
 };

@@ -245,8 +245,8 @@ impl<B: IoBackend> Router<B> {
     ) -> Result<()> {
         let (id, request) = AnyRequest::decode(parcel)?;
         let answer = move |done| answer(AnyAnswer::encode(done, id));
-        match request.and_then(|request| Ok((self.desk(shard)?, request))) {
-            Ok((desk, request)) => request.serve_in_background(desk, answer),
+        match request.and_then(|request| Ok((self.service(shard)?, request))) {
+            Ok((service, request)) => request.serve_in_background(service, answer),
             Err(error) => answer(Err(error)),
         }
         Ok(())

@@ -3,11 +3,11 @@
 //! row below, and a number in `parcel.rs`.
 
 use crate::NoteReader;
-use crate::desk::Desk;
 use crate::fetching::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::Command;
@@ -217,7 +217,10 @@ pub trait Request: Into<AnyRequest> + 'static {
     type Answer: 'static;
 
     /// Does it at the desk of its shard. What keeps an order is done before this returns.
-    fn serve<B: IoBackend>(self, desk: Rc<Desk<B>>) -> impl Future<Output = Result<Self::Answer>> + 'static;
+    fn serve<B: IoBackend>(
+        self,
+        service: Rc<ShardService<B>>,
+    ) -> impl Future<Output = Result<Self::Answer>> + 'static;
 
     /// The answer of this request.
     ///
@@ -245,13 +248,13 @@ macro_rules! requests {
             /// Has it done at the desk of its shard, in a task of its own, and hands over what came of it.
             pub(crate) fn serve_in_background<B: IoBackend>(
                 self,
-                desk: Rc<Desk<B>>,
+                service: Rc<ShardService<B>>,
                 then: impl FnOnce(Result<AnyAnswer>) + 'static,
             ) {
-                let backend = desk.shard().backend().clone();
+                let backend = service.shard().backend().clone();
                 match self {
                     $(AnyRequest::$name(request) => {
-                        let answer = request.serve(desk);
+                        let answer = request.serve(service);
                         drop(backend.spawn(async move { then(answer.await.map(AnyAnswer::$name)) }));
                     })*
                 }
@@ -268,10 +271,10 @@ macro_rules! requests {
             impl Request for $request {
                 type Answer = $answer;
 
-                fn serve<B: IoBackend>(self, desk: Rc<Desk<B>>) -> impl Future<Output = Result<$answer>> + 'static {
+                fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$answer>> + 'static {
                     // Reads that rely on a leader's lease must see it aged.
-                    desk.shard().notice_pause();
-                    desk.$serve(self)
+                    service.shard().notice_pause();
+                    service.$serve(self)
                 }
 
                 fn take(answer: AnyAnswer) -> $answer {

@@ -4,12 +4,12 @@
 
 mod validation;
 
-use crate::desk::Desk;
 use crate::fetching::{Shared, Ticket};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, Witness};
 use crate::nodes::Nodes;
 use crate::request::{AnyAnswer, AnyRequest, Request};
+use crate::service::ShardService;
 use crate::steward::Steward;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
@@ -73,7 +73,7 @@ pub struct Router<B: IoBackend> {
     cores: usize,
     /// Takes a message to another core; false when that is gone.
     send: Box<dyn Fn(usize, Message) -> bool>,
-    desks: RefCell<BTreeMap<ShardId, Rc<Desk<B>>>>,
+    services: RefCell<BTreeMap<ShardId, Rc<ShardService<B>>>>,
     leaders: Leaders,
     pub(crate) isr: IsrReports,
     waiting: RefCell<Slab<Waiting>>,
@@ -100,7 +100,7 @@ impl<B: IoBackend> Router<B> {
             core,
             cores,
             send: Box::new(send),
-            desks: RefCell::default(),
+            services: RefCell::default(),
             leaders: Leaders::default(),
             isr: IsrReports::default(),
             waiting: RefCell::default(),
@@ -134,15 +134,15 @@ impl<B: IoBackend> Router<B> {
 
     /// Takes requests for a shard of this core from now on.
     pub fn open(self: &Rc<Self>, shard: Rc<Shard<B>>) {
-        let desk = Desk::new(shard.clone(), Rc::downgrade(self));
-        drop(self.backend.spawn(desk.clone().run()));
-        drop(self.backend.spawn(desk.clone().run_dead_letter_writer()));
+        let service = ShardService::new(shard.clone(), Rc::downgrade(self));
+        drop(self.backend.spawn(service.clone().run()));
+        drop(self.backend.spawn(service.clone().run_dead_letter_writer()));
         if shard.id() == CONTROLLER && !self.is_alone() {
-            drop(self.backend.spawn(Steward::new(self.clone(), desk.clone()).run()));
+            drop(self.backend.spawn(Steward::new(self.clone(), service.clone()).run()));
             drop(self.backend.spawn(self.clone().listen_to_nodes(shard.clone())));
             drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
         }
-        self.desks.borrow_mut().insert(shard.id(), desk);
+        self.services.borrow_mut().insert(shard.id(), service);
         drop(self.backend.spawn(self.clone().spread_leaders(shard)));
     }
 
@@ -184,8 +184,8 @@ impl<B: IoBackend> Router<B> {
         }
     }
 
-    pub(crate) fn desk(&self, shard: ShardId) -> Result<Rc<Desk<B>>> {
-        self.desks.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
+    pub(crate) fn service(&self, shard: ShardId) -> Result<Rc<ShardService<B>>> {
+        self.services.borrow().get(&shard).cloned().ok_or_else(|| match self.closed.get() {
             true => closing(),
             false => {
                 Error::new(Code::NotReady, format!("shard {shard} is being opened: try again after a moment"))
@@ -205,7 +205,7 @@ impl<B: IoBackend> Router<B> {
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let core = self.core_of(shard);
         let asked = match core == self.core {
-            true => Asked::Here(self.desk(shard).map(|desk| request.serve(desk))),
+            true => Asked::Here(self.service(shard).map(|service| request.serve(service))),
             false => Asked::There(self.send(core, shard, request.into())),
         };
         async move {
@@ -223,8 +223,8 @@ impl<B: IoBackend> Router<B> {
             return self.send(core, shard, request);
         }
         let (giver, taker) = oneshot();
-        match self.desk(shard) {
-            Ok(desk) => request.serve_in_background(desk, |answer| giver.give(answer)),
+        match self.service(shard) {
+            Ok(service) => request.serve_in_background(service, |answer| giver.give(answer)),
             Err(error) => giver.give(Err(error)),
         }
         taker
@@ -260,8 +260,8 @@ impl<B: IoBackend> Router<B> {
                 let answer = move |answer| {
                     let _ = (this.send)(core, Message::Answer { id, answer: Box::new(answer) });
                 };
-                match self.desk(shard) {
-                    Ok(desk) => request.serve_in_background(desk, answer),
+                match self.service(shard) {
+                    Ok(service) => request.serve_in_background(service, answer),
                     Err(error) => answer(Err(error)),
                 }
             }
@@ -290,7 +290,7 @@ impl<B: IoBackend> Router<B> {
 
     /// Takes no more appends for this core's shards, and ends the waits of fetches.
     pub fn close(&self) {
-        self.desks.borrow().values().for_each(|desk| desk.close());
+        self.services.borrow().values().for_each(|service| service.close());
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -300,7 +300,7 @@ impl<B: IoBackend> Router<B> {
     /// Ends everything, when the shards have ended: who still waits for an answer is told that the node is closing.
     pub fn end(&self) {
         self.closed.set(true);
-        self.desks.take();
+        self.services.take();
         self.shared_fetches.take();
         drop(self.waiting.take());
         self.leave_nodes();

@@ -5,9 +5,9 @@
 mod budget;
 mod progress;
 
-use crate::desk::Desk;
 use crate::moves::Surveyed;
 use crate::router::Router;
+use crate::service::ShardService;
 use budget::Budget;
 use flumen_engine::balance::{self, Facts, Step, Weight};
 use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, Partition, Reshape};
@@ -66,25 +66,25 @@ struct Memory {
 /// See the head of this file.
 pub(crate) struct Steward<B: IoBackend> {
     router: Rc<Router<B>>,
-    desk: Rc<Desk<B>>,
+    service: Rc<ShardService<B>>,
     memory: Memory,
 }
 
 impl<B: IoBackend> Steward<B> {
-    pub(crate) fn new(router: Rc<Router<B>>, desk: Rc<Desk<B>>) -> Steward<B> {
-        Steward { router, desk, memory: Memory::default() }
+    pub(crate) fn new(router: Rc<Router<B>>, service: Rc<ShardService<B>>) -> Steward<B> {
+        Steward { router, service, memory: Memory::default() }
     }
 
     /// Works whenever this node leads the metadata, until it ends.
     pub(crate) async fn run(mut self) {
-        let shard = self.desk.shard().clone();
+        let shard = self.service.shard().clone();
         let Some(control) = shard.control() else { return };
         while !self.router.is_closed() {
             shard.backend().sleep(LOOK_EVERY).await;
             let view = control.view();
             if !control.metadata.is_serving() || !view.has_moves() {
                 self.memory = Memory::default();
-                self.desk.progress.take();
+                self.service.progress.take();
             } else if let Err(error) = self.look(&view).await {
                 tracing::info!(%error, "the plan of moves is made anew");
                 self.memory.situation = Situation::default();
@@ -93,7 +93,7 @@ impl<B: IoBackend> Steward<B> {
     }
 
     async fn commit(&self, reshape: Reshape) -> Result<()> {
-        self.desk.shard().command(&reshape.into()).await.map(drop)
+        self.service.shard().command(&reshape.into()).await.map(drop)
     }
 
     /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
@@ -142,7 +142,7 @@ impl<B: IoBackend> Steward<B> {
     /// Notes who is dead, and drops a plan that was made for other nodes.
     async fn look_at_nodes(&mut self, view: &MetadataView) -> Result<()> {
         let (now, limits, memory) =
-            (self.router.backend().now(), self.desk.shard().limits(), &mut self.memory);
+            (self.router.backend().now(), self.service.shard().limits(), &mut self.memory);
         let offline = view.nodes().iter().filter(|node| node.offline);
         memory.offline_since = offline
             .map(|node| (node.id, memory.offline_since.get(&node.id).copied().unwrap_or(now)))
@@ -190,7 +190,8 @@ impl<B: IoBackend> Steward<B> {
 
     /// Makes a plan, unless there is one or nothing has changed.
     async fn plan(&mut self, view: &MetadataView) {
-        let (now, limits, memory) = (self.router.backend().now(), self.desk.shard().limits(), &self.memory);
+        let (now, limits, memory) =
+            (self.router.backend().now(), self.service.shard().limits(), &self.memory);
         let balances =
             memory.situation.balance.is_some() && !memory.has_balance && memory.situation.awaited().is_none();
         let is_fresh = |(version, at): (u64, Mono)| {
@@ -238,7 +239,7 @@ impl<B: IoBackend> Steward<B> {
         moving: &[&Partition],
         found: &Surveyed,
     ) -> Result<()> {
-        let (shard, Memory { steps, full, .. }) = (self.desk.shard(), &mut self.memory);
+        let (shard, Memory { steps, full, .. }) = (self.service.shard(), &mut self.memory);
         let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
         for one in moving.iter().filter(|one| found.leader(one.raft_group).is_some()) {
             let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
@@ -297,6 +298,6 @@ impl<B: IoBackend> Steward<B> {
             leaving: view.nodes().iter().filter(|node| !node.stays()).map(|node| node.id).collect(),
             obstacles: obstacles(view, &self.memory, moving, found),
         };
-        self.desk.progress.replace(Some((view.version(), progress)));
+        self.service.progress.replace(Some((view.version(), progress)));
     }
 }

@@ -40,13 +40,13 @@ const JSON: &str = "application/json";
 pub(crate) struct Door {
     /// Where it listens.
     pub(crate) address: SocketAddr,
-    desk: Arc<Desk>,
+    state: Arc<HttpState>,
     runtime: tokio::runtime::Handle,
 }
 
 /// What all connections share.
 #[derive(Default)]
-struct Desk {
+struct HttpState {
     /// The node, once it serves.
     node: OnceLock<Node>,
     /// Its native address, once it serves.
@@ -71,13 +71,13 @@ impl Door {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let (desk, tasks) = (Arc::new(Desk::default()), runtime.handle().clone());
-        let of_thread = desk.clone();
+        let (state, tasks) = (Arc::new(HttpState::default()), runtime.handle().clone());
+        let of_thread = state.clone();
         std::thread::Builder::new()
             .name("http".to_owned())
             .spawn(move || runtime.block_on(accept(listener, of_thread)))
             .map_err(failed)?;
-        Ok(Door { address, desk, runtime: tasks })
+        Ok(Door { address, state, runtime: tasks })
     }
 
     /// The node serves: from now on there is something to say.
@@ -87,14 +87,14 @@ impl Door {
             SocketAddr::V4(_) => native.set_ip(Ipv4Addr::LOCALHOST.into()),
             SocketAddr::V6(_) => native.set_ip(Ipv6Addr::LOCALHOST.into()),
         }
-        let _ = self.desk.native.set(native);
+        let _ = self.state.native.set(native);
         let (node, watch) = Node::watched(node);
         drop(self.runtime.spawn(watch));
-        let _ = self.desk.node.set(node);
+        let _ = self.state.node.set(node);
     }
 }
 
-async fn accept(listener: std::net::TcpListener, desk: Arc<Desk>) {
+async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
     let listener = TcpListener::from_std(listener).expect("the runtime runs on this thread");
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut is_failing = false;
@@ -103,10 +103,10 @@ async fn accept(listener: std::net::TcpListener, desk: Arc<Desk>) {
         match listener.accept().await {
             Ok((stream, _)) => {
                 is_failing = false;
-                let desk = desk.clone();
+                let state = state.clone();
                 drop(tokio::spawn(async move {
                     // A client that is too slow, or gone, is nobody's error.
-                    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, desk)).await;
+                    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, state)).await;
                     drop(place);
                 }));
             }
@@ -120,15 +120,15 @@ async fn accept(listener: std::net::TcpListener, desk: Arc<Desk>) {
     }
 }
 
-async fn serve(stream: TcpStream, desk: Arc<Desk>) -> hyper::Result<()> {
+async fn serve(stream: TcpStream, state: Arc<HttpState>) -> hyper::Result<()> {
     let service = service_fn(|request| {
-        let desk = desk.clone();
-        async move { Ok::<_, Infallible>(desk.answer(&request).await) }
+        let state = state.clone();
+        async move { Ok::<_, Infallible>(state.answer(&request).await) }
     });
     http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }
 
-impl Desk {
+impl HttpState {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is answered\n".into());

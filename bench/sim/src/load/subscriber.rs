@@ -23,7 +23,7 @@ const READS_MAX: u64 = 200;
 
 /// What a subscriber knows of itself, over all lives of its node.
 #[derive(Debug, Default)]
-struct Desk {
+struct SubscriberState {
     reader: Option<ReaderId>,
     topics: BTreeSet<String>,
     /// The commit under way, and what it asks for.
@@ -36,7 +36,7 @@ struct Desk {
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
     held: Held<SubscriberEngine>,
-    desk: Arc<Mutex<Desk>>,
+    state: Arc<Mutex<SubscriberState>>,
     name: Option<String>,
     number: u32,
 }
@@ -60,7 +60,7 @@ impl Subscriber {
         };
         let mut chance = Chance::of(plan.seed, 0x5b0 + u64::from(number));
         let held = Held::new(engine(name.as_deref(), &mut chance));
-        Subscriber { held, desk: Arc::default(), name, number }
+        Subscriber { held, state: Arc::default(), name, number }
     }
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> SubscriberAtWork {
@@ -72,7 +72,7 @@ impl Subscriber {
             shared: shared.clone(),
             chance: Chance::of(seed, (life << 8) + u64::from(self.number)),
         };
-        if at_work.desk().reader.is_none() {
+        if at_work.state().reader.is_none() {
             at_work.begin_reading();
         }
         at_work
@@ -89,18 +89,18 @@ pub(crate) struct SubscriberAtWork {
 }
 
 impl SubscriberAtWork {
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.own.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, SubscriberState> {
+        self.own.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn reader(&self) -> ReaderId {
-        self.desk().reader.expect("it has begun to read")
+        self.state().reader.expect("it has begun to read")
     }
 
     fn begin_reading(&self) {
         let now = self.backend.now().0;
         let reader = self.shared.lock().oracle.reader_begins(self.own.name.as_deref(), now);
-        *self.desk() = Desk { reader: Some(reader), ..Desk::default() };
+        *self.state() = SubscriberState { reader: Some(reader), ..SubscriberState::default() };
     }
 
     pub(crate) async fn run(&mut self) {
@@ -115,7 +115,7 @@ impl SubscriberAtWork {
                 }
                 _ => self.read_some(),
             }
-            if self.desk().stale {
+            if self.state().stale {
                 self.begin_anew();
             }
             self.take_commit();
@@ -128,7 +128,7 @@ impl SubscriberAtWork {
     /// Waits until no commit is under way.
     pub(crate) async fn finish(&mut self, within: Duration) {
         let until = self.backend.now().plus(within);
-        while self.desk().commit.is_some() && self.backend.now() < until && !self.shared.is_over() {
+        while self.state().commit.is_some() && self.backend.now() < until && !self.shared.is_over() {
             self.driver.news(Duration::from_millis(200)).await;
             self.take_commit();
         }
@@ -148,7 +148,7 @@ impl SubscriberAtWork {
                 return self.shared.report(Promise::Heals, what);
             }
             self.read_some();
-            if self.desk().stale {
+            if self.state().stale {
                 self.begin_anew();
             }
             self.take_commit();
@@ -190,7 +190,7 @@ impl SubscriberAtWork {
             sim.oracle.topics.live().map(|run| run.name.clone()).collect()
         };
         for name in live {
-            if self.desk().topics.insert(name.clone()) {
+            if self.state().topics.insert(name.clone()) {
                 self.driver.act(|engine, _| engine.add_topic(&name));
             }
         }
@@ -199,7 +199,7 @@ impl SubscriberAtWork {
     /// Ends the client and starts another under the same name. Not while a commit is under way: it could be carried
     /// out behind the new one's back.
     fn begin_anew(&mut self) {
-        if self.desk().commit.is_some() {
+        if self.state().commit.is_some() {
             return;
         }
         self.shared.count("subscribers begun", 1);
@@ -224,7 +224,7 @@ impl SubscriberAtWork {
                 Read::Record(record) => self.got(&record),
                 Read::Error(error) => {
                     self.shared.count(&format!("reads ended: {:?}", error.code), 1);
-                    self.desk().stale |= error.code == Code::UnknownTopic;
+                    self.state().stale |= error.code == Code::UnknownTopic;
                 }
             }
         }
@@ -244,12 +244,12 @@ impl SubscriberAtWork {
     }
 
     fn commit(&mut self) {
-        if self.own.name.is_none() || self.desk().commit.is_some() {
+        if self.own.name.is_none() || self.state().commit.is_some() {
             return;
         }
         let reader = self.reader();
         let (shared, backend, own) = (&self.shared, &self.backend, &self.own);
-        let topics = self.desk().topics.clone();
+        let topics = self.state().topics.clone();
         let begun = self.driver.act(|engine, now| {
             let positions = engine.positions();
             let call = engine.commit(now).expect("it has a name")?;
@@ -259,13 +259,13 @@ impl SubscriberAtWork {
         if begun.is_some() {
             self.shared.count("commits begun", 1);
         }
-        self.desk().commit = begun;
+        self.state().commit = begun;
     }
 
     fn take_commit(&mut self) {
         let ended = self.driver.act(|engine, _| engine.next_committed());
         let Some((call, result)) = ended else { return };
-        let Some((_, asked)) = self.desk().commit.take_if(|(own, _)| *own == call) else { return };
+        let Some((_, asked)) = self.state().commit.take_if(|(own, _)| *own == call) else { return };
         let mut sim = self.shared.lock();
         match result {
             Ok(()) => {

@@ -72,7 +72,7 @@ pub(super) struct State {
 }
 
 /// What the writer does next.
-enum Work {
+enum WriterAction {
     Write,
     Mark,
     Wait,
@@ -81,13 +81,13 @@ enum Work {
 
 /// The writer's scratch memory, used again for every write.
 #[derive(Default)]
-struct Desk {
+struct Scratch {
     builder: WriteBuilder,
     frames: Vec<Frame>,
 }
 
 /// A write that is built and has its place.
-struct Built<B> {
+struct PreparedWrite<B> {
     buf: B,
     target: Target,
     /// Bytes before padding.
@@ -208,25 +208,25 @@ impl<H: IoBackend> Journal<H> {
     /// When it is already running.
     pub async fn run_writer(&self, mut on_durable: impl FnMut(Durable)) -> Result<()> {
         let _running = Running::new(&self.state);
-        let mut desk = Desk::default();
+        let mut scratch = Scratch::default();
         let mut ready = None;
         loop {
             if let Some(error) = &self.state.borrow().failed {
                 return Err(error.clone());
             }
             let written = match ready.take() {
-                Some(built) => self.write(built, &mut desk, &mut on_durable).await,
+                Some(built) => self.write(built, &mut scratch, &mut on_durable).await,
                 None => match self.next_work().await {
-                    Work::Write => {
+                    WriterAction::Write => {
                         if self.state.borrow().queue.fills(LONG_BYTES) {
                             // Whoever was just told of an ack goes first.
                             self.backend.yield_now().await;
                         }
-                        self.write_next(&mut desk, false, &mut on_durable).await
+                        self.write_next(&mut scratch, false, &mut on_durable).await
                     }
-                    Work::Mark => self.write_next(&mut desk, true, &mut on_durable).await,
-                    Work::Wait => continue,
-                    Work::Stop => return Ok(()),
+                    WriterAction::Mark => self.write_next(&mut scratch, true, &mut on_durable).await,
+                    WriterAction::Wait => continue,
+                    WriterAction::Stop => return Ok(()),
                 },
             };
             match written {
@@ -247,7 +247,7 @@ impl<H: IoBackend> Journal<H> {
     }
 
     /// What to do, waiting for it when there is nothing.
-    async fn next_work(&self) -> Work {
+    async fn next_work(&self) -> WriterAction {
         let wants_mark = self.state.borrow().wants_mark();
         let mut idle = pin!(async {
             match wants_mark {
@@ -257,12 +257,12 @@ impl<H: IoBackend> Journal<H> {
         });
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();
-            if let Some(work) = state.failed.as_ref().map(|_| Work::Wait).or(state.work(wants_mark)) {
+            if let Some(work) = state.failed.as_ref().map(|_| WriterAction::Wait).or(state.work(wants_mark)) {
                 return Poll::Ready(work);
             }
             state.waker = Some(cx.waker().clone());
             drop(state);
-            idle.as_mut().poll(cx).map(|()| Work::Mark)
+            idle.as_mut().poll(cx).map(|()| WriterAction::Mark)
         })
         .await
     }
@@ -270,47 +270,47 @@ impl<H: IoBackend> Journal<H> {
     /// One write of what is queued, with a mark when asked.
     async fn write_next(
         &self,
-        desk: &mut Desk,
+        scratch: &mut Scratch,
         mark: bool,
         on_durable: &mut impl FnMut(Durable),
-    ) -> Result<Option<Built<H::Buf>>> {
-        let built = match self.build(desk, mark) {
+    ) -> Result<Option<PreparedWrite<H::Buf>>> {
+        let built = match self.build(scratch, mark) {
             Some(built) => built,
             None => {
                 self.begin_file().await?;
-                self.build(desk, mark).expect("a fresh file holds the largest append")
+                self.build(scratch, mark).expect("a fresh file holds the largest append")
             }
         };
-        self.write(built, desk, on_durable).await
+        self.write(built, scratch, on_durable).await
     }
 
     /// Builds the next write of what is queued; none when the file has no room for it.
-    fn build(&self, desk: &mut Desk, mark: bool) -> Option<Built<H::Buf>> {
-        desk.frames.clear();
-        let taken = self.take(desk, mark)?;
+    fn build(&self, scratch: &mut Scratch, mark: bool) -> Option<PreparedWrite<H::Buf>> {
+        scratch.frames.clear();
+        let taken = self.take(scratch, mark)?;
         let durability = self.state.borrow_mut().take_hurry();
         if mark {
-            desk.frames.push(write_builder::internal_frame(FrameKind::Mark));
+            scratch.frames.push(write_builder::internal_frame(FrameKind::Mark));
         }
-        let measured = desk.builder.measure(&desk.frames);
+        let measured = scratch.builder.measure(&scratch.frames);
         let bytes = measured.next_multiple_of(BLOCK_BYTES);
         let target = self.state.borrow_mut().ring.place(bytes as u64);
         let mut buf = self.backend.buf_to_fill(bytes);
-        desk.builder.fill(buf.bytes_mut(), &desk.frames, target.lsn, target.seed);
-        let frames = desk.frames.len() as u64 - u64::from(mark);
+        scratch.builder.fill(buf.bytes_mut(), &scratch.frames, target.lsn, target.seed);
+        let frames = scratch.frames.len() as u64 - u64::from(mark);
         // The payloads are in the buffer: let go of them before the wait.
-        desk.frames.clear();
-        Some(Built { buf, target, measured, frames, taken, durability, mark })
+        scratch.frames.clear();
+        Some(PreparedWrite { buf, target, measured, frames, taken, durability, mark })
     }
 
     /// Writes, and reports what is durable. Returns the next write when a full one has gathered meanwhile.
     async fn write(
         &self,
-        built: Built<H::Buf>,
-        desk: &mut Desk,
+        built: PreparedWrite<H::Buf>,
+        scratch: &mut Scratch,
         on_durable: &mut impl FnMut(Durable),
-    ) -> Result<Option<Built<H::Buf>>> {
-        let Built { buf, target, measured, frames, taken, durability, mark } = built;
+    ) -> Result<Option<PreparedWrite<H::Buf>>> {
+        let PreparedWrite { buf, target, measured, frames, taken, durability, mark } = built;
         let bytes = buf.bytes().len();
         let mut write = pin!(self.file(target.slot).write_at(buf, target.place, durability));
         let mut next = None;
@@ -319,7 +319,7 @@ impl<H: IoBackend> Journal<H> {
         let (result, _) = poll_fn(|cx| {
             let written = write.as_mut().poll(cx);
             if written.is_pending() && next.is_none() {
-                next = self.build_full(desk, cx);
+                next = self.build_full(scratch, cx);
             }
             written
         })
@@ -344,9 +344,9 @@ impl<H: IoBackend> Journal<H> {
     }
 
     /// Builds the next write when a full one has gathered; else asks to be woken then.
-    fn build_full(&self, desk: &mut Desk, cx: &mut Context<'_>) -> Option<Built<H::Buf>> {
+    fn build_full(&self, scratch: &mut Scratch, cx: &mut Context<'_>) -> Option<PreparedWrite<H::Buf>> {
         let fills = self.state.borrow().queue.fills(self.spec.write_bytes_max);
-        if fills && let Some(built) = self.build(desk, false) {
+        if fills && let Some(built) = self.build(scratch, false) {
             return Some(built);
         }
         let state = &mut *self.state.borrow_mut();
@@ -355,11 +355,11 @@ impl<H: IoBackend> Journal<H> {
         None
     }
 
-    fn take(&self, desk: &mut Desk, mark: bool) -> Option<Taken> {
+    fn take(&self, scratch: &mut Scratch, mark: bool) -> Option<Taken> {
         let mut state = self.state.borrow_mut();
         let room = state.ring.room();
         let own = if mark { frame::frame_bytes(0) } else { 0 };
-        state.queue.take(own, self.spec.write_bytes_max as u64, room, &mut desk.frames)
+        state.queue.take(own, self.spec.write_bytes_max as u64, room, &mut scratch.frames)
     }
 
     fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Taken, mark: bool) {
@@ -464,13 +464,13 @@ impl State {
     }
 
     /// What there is to do at once. `timed` says whether the caller's wait ends with a mark.
-    fn work(&self, timed: bool) -> Option<Work> {
+    fn work(&self, timed: bool) -> Option<WriterAction> {
         if self.queue.is_urgent() {
-            Some(Work::Write)
+            Some(WriterAction::Write)
         } else if self.closing {
-            Some(if self.wants_mark() { Work::Mark } else { Work::Stop })
+            Some(if self.wants_mark() { WriterAction::Mark } else { WriterAction::Stop })
         } else if self.wants_mark() && !timed {
-            Some(Work::Wait)
+            Some(WriterAction::Wait)
         } else {
             None
         }

@@ -13,24 +13,24 @@ use tokio::sync::oneshot;
 
 /// Who waits for answers.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Waiters {
     calls: BTreeMap<CallId, oneshot::Sender<Result<Bytes>>>,
 }
 
 impl Face for AdminEngine {
-    type Desk = Desk;
+    type Waiters = Waiters;
 
-    fn deliver(&mut self, desk: &mut Desk) {
+    fn deliver(&mut self, waiters: &mut Waiters) {
         while let Some((call, result)) = self.next_answer() {
-            if let Some(caller) = desk.calls.remove(&call) {
+            if let Some(caller) = waiters.calls.remove(&call) {
                 // The caller may have stopped waiting.
                 let _ = caller.send(result);
             }
         }
     }
 
-    fn end(desk: &mut Desk, error: &Error) {
-        for (_, caller) in std::mem::take(&mut desk.calls) {
+    fn end(waiters: &mut Waiters, error: &Error) {
+        for (_, caller) in std::mem::take(&mut waiters.calls) {
             let _ = caller.send(Err(error.clone()));
         }
     }
@@ -48,9 +48,9 @@ impl Admin {
 
     pub(crate) async fn ask<R: Request + Send + 'static>(&self, ask: Ask<R>) -> Result<R::Reply> {
         let (caller, answer) = oneshot::channel();
-        self.owner.0.act(|engine, desk, now| {
+        self.owner.0.act(|engine, waiters, now| {
             let call = engine.ask(ask, now);
-            desk.calls.insert(call, caller);
+            waiters.calls.insert(call, caller);
         });
         decode_reply::<R>(&answer.await.unwrap_or_else(|_| Err(closed()))?)
     }

@@ -21,11 +21,11 @@ struct Slot {
 
 /// The records and flushes of a producer whose callers wait.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Waiters {
     slots: Slab<Slot>,
 }
 
-impl Desk {
+impl Waiters {
     /// A place for a record's or a flush's fate.
     pub(crate) fn reserve(&mut self) -> usize {
         self.slots.insert(Slot::default())
@@ -45,21 +45,21 @@ impl Desk {
 }
 
 impl Face for ProducerEngine {
-    type Desk = Desk;
+    type Waiters = Waiters;
 
-    fn deliver(&mut self, desk: &mut Desk) {
+    fn deliver(&mut self, waiters: &mut Waiters) {
         while let Some(done) = self.next_done() {
             match done {
-                Done::Record { tag, result } => desk.settle(tag as usize, result),
-                Done::Flushed { tag } => desk.settle(tag as usize, Ok(flushed())),
+                Done::Record { tag, result } => waiters.settle(tag as usize, result),
+                Done::Flushed { tag } => waiters.settle(tag as usize, Ok(flushed())),
             }
         }
     }
 
-    fn end(desk: &mut Desk, error: &Error) {
+    fn end(waiters: &mut Waiters, error: &Error) {
         let open: Vec<usize> =
-            desk.slots.iter().filter(|(_, slot)| slot.result.is_none()).map(|(place, _)| place).collect();
-        open.into_iter().for_each(|place| desk.settle(place, Err(error.clone())));
+            waiters.slots.iter().filter(|(_, slot)| slot.result.is_none()).map(|(place, _)| place).collect();
+        open.into_iter().for_each(|place| waiters.settle(place, Err(error.clone())));
     }
 }
 
@@ -94,10 +94,10 @@ impl Future for Delivery {
         let place = self.place.expect("a future is not polled after it resolved");
         let result = {
             let mut state = self.shared.lock();
-            let slot = &mut state.desk.slots[place];
+            let slot = &mut state.waiters.slots[place];
             let result = slot.result.take();
             match result {
-                Some(_) => drop(state.desk.slots.remove(place)),
+                Some(_) => drop(state.waiters.slots.remove(place)),
                 None => slot.waker = Some(context.waker().clone()),
             }
             result
@@ -116,10 +116,10 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let Some(place) = self.place else { return };
         let mut state = self.shared.lock();
-        let slot = &mut state.desk.slots[place];
+        let slot = &mut state.waiters.slots[place];
         slot.abandoned = true;
         if slot.result.is_some() {
-            state.desk.slots.remove(place);
+            state.waiters.slots.remove(place);
         }
     }
 }

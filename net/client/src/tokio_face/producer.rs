@@ -27,7 +27,7 @@ impl Producer {
     /// [`ready`](Producer::ready) first.
     pub fn send(&self, record: NewRecord) -> Delivery {
         let shared = &self.owner.0;
-        let place = shared.act(|engine, desk, now| {
+        let place = shared.act(|engine, waiters, now| {
             let headers: Vec<_> =
                 record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
             let record = RecordRef {
@@ -38,7 +38,7 @@ impl Producer {
                 value: record.value.as_deref(),
                 headers: &headers,
             };
-            let place = desk.reserve();
+            let place = waiters.reserve();
             engine.send(&record, place as u64, now);
             place
         });
@@ -67,8 +67,8 @@ impl Producer {
     /// bad.
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.owner.0;
-        let place = shared.act(|engine, desk, _| {
-            let place = desk.reserve();
+        let place = shared.act(|engine, waiters, _| {
+            let place = waiters.reserve();
             engine.flush(place as u64);
             place
         });

@@ -19,19 +19,19 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 /// An engine whose news are handed to those who wait for them.
 pub(crate) trait Face: Engine {
     /// Who waits.
-    type Desk: Default + Send;
+    type Waiters: Default + Send;
 
     /// Hands out what has come.
-    fn deliver(&mut self, desk: &mut Self::Desk);
+    fn deliver(&mut self, waiters: &mut Self::Waiters);
 
     /// Tells everybody that nothing will come any more.
-    fn end(desk: &mut Self::Desk, error: &Error);
+    fn end(waiters: &mut Self::Waiters, error: &Error);
 }
 
 /// Under the lock.
 pub(crate) struct State<E: Face> {
     pub(crate) engine: E,
-    pub(crate) desk: E::Desk,
+    pub(crate) waiters: E::Waiters,
     sockets: BTreeMap<SocketId, Arc<Wire>>,
     /// When the keeper wakes up by itself.
     armed: Option<Moment>,
@@ -66,8 +66,13 @@ impl<E: Face> Shared<E> {
             )
         })?;
         engine.session().set_servers(servers);
-        let state =
-            State { engine, desk: E::Desk::default(), sockets: BTreeMap::new(), armed: None, closed: false };
+        let state = State {
+            engine,
+            waiters: E::Waiters::default(),
+            sockets: BTreeMap::new(),
+            armed: None,
+            closed: false,
+        };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             servers: servers.clone(),
@@ -91,11 +96,11 @@ impl<E: Face> Shared<E> {
     }
 
     /// Does something to the engine, and then everything that follows from it.
-    pub(crate) fn act<T>(self: &Arc<Self>, act: impl FnOnce(&mut E, &mut E::Desk, Moment) -> T) -> T {
+    pub(crate) fn act<T>(self: &Arc<Self>, act: impl FnOnce(&mut E, &mut E::Waiters, Moment) -> T) -> T {
         let mut state = self.lock();
         let now = self.now();
-        let State { engine, desk, .. } = &mut *state;
-        let result = act(engine, desk, now);
+        let State { engine, waiters, .. } = &mut *state;
+        let result = act(engine, waiters, now);
         self.go_on(&mut state, now);
         result
     }
@@ -103,7 +108,7 @@ impl<E: Face> Shared<E> {
     /// Steps the engine until nothing follows any more: sockets, writes, deliveries, time.
     fn go_on(self: &Arc<Self>, state: &mut State<E>, now: Moment) {
         if state.closed {
-            return E::end(&mut state.desk, &closed());
+            return E::end(&mut state.waiters, &closed());
         }
         loop {
             state.engine.step(now);
@@ -112,8 +117,8 @@ impl<E: Face> Shared<E> {
                 break;
             }
         }
-        let State { engine, desk, .. } = state;
-        engine.deliver(desk);
+        let State { engine, waiters, .. } = state;
+        engine.deliver(waiters);
         self.changed.notify_waiters();
         let deadline = state.engine.deadline(now);
         if deadline.is_some_and(|deadline| state.armed.is_none_or(|armed| deadline < armed)) {
@@ -197,7 +202,7 @@ impl<E: Face> Shared<E> {
         for (_, wire) in std::mem::take(&mut state.sockets) {
             wire.end();
         }
-        E::end(&mut state.desk, &closed());
+        E::end(&mut state.waiters, &closed());
         self.changed.notify_waiters();
         self.keeper.notify_one();
     }

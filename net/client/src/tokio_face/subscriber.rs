@@ -16,33 +16,33 @@ use tokio::sync::oneshot;
 
 /// Who waits for records and commits.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Waiters {
     reader: Option<Waker>,
     commits: BTreeMap<CallId, oneshot::Sender<Result<()>>>,
 }
 
 impl Face for SubscriberEngine {
-    type Desk = Desk;
+    type Waiters = Waiters;
 
-    fn deliver(&mut self, desk: &mut Desk) {
+    fn deliver(&mut self, waiters: &mut Waiters) {
         if self.has_read()
-            && let Some(reader) = desk.reader.take()
+            && let Some(reader) = waiters.reader.take()
         {
             reader.wake();
         }
         while let Some((call, result)) = self.next_committed() {
-            if let Some(caller) = desk.commits.remove(&call) {
+            if let Some(caller) = waiters.commits.remove(&call) {
                 // The caller may have stopped waiting.
                 let _ = caller.send(result);
             }
         }
     }
 
-    fn end(desk: &mut Desk, error: &Error) {
-        for (_, caller) in std::mem::take(&mut desk.commits) {
+    fn end(waiters: &mut Waiters, error: &Error) {
+        for (_, caller) in std::mem::take(&mut waiters.commits) {
             let _ = caller.send(Err(error.clone()));
         }
-        if let Some(reader) = desk.reader.take() {
+        if let Some(reader) = waiters.reader.take() {
             reader.wake();
         }
     }
@@ -93,7 +93,7 @@ impl Subscriber {
                 })
             }
             None => {
-                state.desk.reader = Some(context.waker().clone());
+                state.waiters.reader = Some(context.waker().clone());
                 Poll::Pending
             }
         }
@@ -103,10 +103,10 @@ impl Subscriber {
     /// [`Subscriber::next`] has returned counts as read.
     pub async fn commit(&mut self) -> Result<()> {
         let (caller, answer) = oneshot::channel();
-        let begun = self.owner.0.act(|engine, desk, now| {
+        let begun = self.owner.0.act(|engine, waiters, now| {
             let call = engine.commit(now)?;
             if let Some(call) = call {
-                desk.commits.insert(call, caller);
+                waiters.commits.insert(call, caller);
             }
             Ok(call.is_some())
         });

@@ -29,23 +29,23 @@ const LOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Who waits for records.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Waiters {
     worker: Option<Waker>,
 }
 
 impl Face for WorkerEngine {
-    type Desk = Desk;
+    type Waiters = Waiters;
 
-    fn deliver(&mut self, desk: &mut Desk) {
+    fn deliver(&mut self, waiters: &mut Waiters) {
         if self.has_acquired()
-            && let Some(worker) = desk.worker.take()
+            && let Some(worker) = waiters.worker.take()
         {
             worker.wake();
         }
     }
 
-    fn end(desk: &mut Desk, _: &Error) {
-        if let Some(worker) = desk.worker.take() {
+    fn end(waiters: &mut Waiters, _: &Error) {
+        if let Some(worker) = waiters.worker.take() {
             worker.wake();
         }
     }
@@ -140,10 +140,10 @@ impl Worker {
         if shared.lock().is_closed() {
             return Poll::Ready(Err(closed()));
         }
-        shared.act(|engine, desk, _| match engine.next() {
+        shared.act(|engine, waiters, _| match engine.next() {
             Some(next) => Poll::Ready(next),
             None => {
-                desk.worker = Some(context.waker().clone());
+                waiters.worker = Some(context.waker().clone());
                 Poll::Pending
             }
         })

@@ -1,6 +1,6 @@
 //! Workers at the queues of a shard: each waits for records of its own.
 
-use super::Desk;
+use super::ShardService;
 use super::fetch::Waiting;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
 use crate::share::AcquireOutcome;
@@ -27,7 +27,7 @@ pub(super) enum Manner {
     Shared { share: Share, whole_batches: bool },
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// From this call on it can be hurried.
     pub(crate) fn acquire(
         self: Rc<Self>,

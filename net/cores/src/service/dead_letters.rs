@@ -1,7 +1,7 @@
 //! Dead letters: a queue's record that is given up goes to the topic `dlq.NAME`, with headers that say where it was and why. It
 //! is gone from its queue once the letter is durable, and not before: a crash between the two writes it twice.
 
-use super::Desk;
+use super::ShardService;
 use crate::request::{AlterTopic, Append, CreateTopic};
 use crate::router::Router;
 use bytes::{Bytes, BytesMut};
@@ -57,7 +57,7 @@ impl From<Error> for WriteFailure {
     }
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// Writes the letters of this shard's partitions, one batch after the other, until the shard ends.
     pub(crate) async fn run_dead_letter_writer(self: Rc<Self>) {
         // For each partition with a failure: records below the offset are skipped until the time.

@@ -35,7 +35,7 @@ use std::rc::{Rc, Weak};
 const TURN_BYTES_MAX: usize = 256 * 1024;
 
 /// The desk of one shard.
-pub struct Desk<B: IoBackend> {
+pub struct ShardService<B: IoBackend> {
     shard: Rc<Shard<B>>,
     /// Whoever asked hears through it how a fetch gets on.
     router: Weak<Router<B>>,
@@ -48,10 +48,10 @@ pub struct Desk<B: IoBackend> {
     pub(crate) progress: RefCell<Option<(u64, Progress)>>,
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// The desk of a shard that follows the metadata. [`Desk::run`] must run beside it.
-    pub(crate) fn new(shard: Rc<Shard<B>>, router: Weak<Router<B>>) -> Rc<Desk<B>> {
-        Rc::new(Desk {
+    pub(crate) fn new(shard: Rc<Shard<B>>, router: Weak<Router<B>>) -> Rc<ShardService<B>> {
+        Rc::new(ShardService {
             shard,
             router,
             appends: LocalQueue::unbounded(),

@@ -1,6 +1,6 @@
 //! Appends on their way into a shard, and the answers of one request gathered again.
 
-use super::Desk;
+use super::ShardService;
 use super::gaps::Gaps;
 use crate::request::{Append, AppendsDone};
 use bytes::BytesMut;
@@ -86,7 +86,7 @@ impl AckSink for Gathered {
     }
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// The batches have their places in the line when this returns.
     pub(crate) fn append(self: Rc<Self>, ask: Append) -> impl Future<Output = Result<AppendsDone>> + 'static {
         let Append { batches, acks } = ask;

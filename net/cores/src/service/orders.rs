@@ -1,6 +1,6 @@
 //! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
 
-use super::Desk;
+use super::ShardService;
 use crate::moves::{Elect, Reassign, Seize};
 use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{
@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// So many times.
 const LOOKS: usize = 500;
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn survey(self: Rc<Self>, asked: Survey) -> Result<Vec<Holding>> {
         self.shard.survey(asked).await
     }

@@ -1,7 +1,7 @@
 //! Reading several partitions of one shard for one fetch, and waiting until they have enough. Batches come as the log
 //! keeps them. Only partitions that have moved are read again.
 
-use super::Desk;
+use super::ShardService;
 use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watcher};
@@ -98,7 +98,7 @@ impl Watcher for Waiting {
     }
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// From this call on it can be hurried.
     pub(crate) fn fetch(
         self: Rc<Self>,

@@ -1,12 +1,12 @@
 //! The handler of another node's announcement of its defaults.
 
-use super::Desk;
+use super::ShardService;
 use flumen_engine::retention::{DefaultsRequest, DefaultsResponse};
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Result, UnixMillis};
 use std::rc::Rc;
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn exchange_defaults(
         self: Rc<Self>,
         request: DefaultsRequest,

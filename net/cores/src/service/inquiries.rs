@@ -1,6 +1,6 @@
 //! What is asked of a shard beside appends and fetches: each is done by the shard, one partition after the other.
 
-use super::Desk;
+use super::ShardService;
 use crate::request::{
     AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, DiskBytes,
     EpochEnds, EpochsAt, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords,
@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// Other tasks run after this many questions of one request.
 const YIELD_EVERY: usize = 256;
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     /// The answers of questions, one by one. That one is refused harms no other.
     async fn each<Q, A>(
         &self,

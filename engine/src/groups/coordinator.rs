@@ -2,7 +2,7 @@
 //! what it wants durable goes to the log before anybody is told. It decides nothing itself.
 
 use super::queues::KnownQueues;
-use super::share_groups::ShareDesk;
+use super::share_groups::ShareGroups;
 use super::{
     Answer, Ask, Call, ClearOffsets, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect,
     FetchOffsets, GroupDescription, GroupListing, GroupStatus, Now, Question, Settings, Why, check_named,
@@ -24,9 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The coordinator and those who wait for it.
-pub(crate) struct Desk {
+pub(crate) struct GroupCoordinator {
     pub(super) coordinator: RefCell<Coordinator>,
-    pub(super) shares: ShareDesk,
+    pub(super) shares: ShareGroups,
     waiting: RefCell<BTreeMap<Call, Giver<Result<Answer>>>>,
     next_call: Cell<u64>,
     /// Groups with commits under way, and how many: the state does not show yet that they are used.
@@ -42,11 +42,11 @@ pub(crate) struct Desk {
     pub(super) earlier: Notify,
 }
 
-impl Desk {
-    pub(crate) fn new(limits: &Limits) -> Desk {
-        Desk {
+impl GroupCoordinator {
+    pub(crate) fn new(limits: &Limits) -> GroupCoordinator {
+        GroupCoordinator {
             coordinator: RefCell::new(Coordinator::new(Settings::of(limits))),
-            shares: ShareDesk::default(),
+            shares: ShareGroups::default(),
             waiting: RefCell::default(),
             next_call: Cell::new(0),
             committing: RefCell::default(),
@@ -103,7 +103,7 @@ impl Desk {
 
 /// A commit under way.
 struct Committing<'a> {
-    desk: &'a Desk,
+    desk: &'a GroupCoordinator,
     group: SubscriptionName,
 }
 

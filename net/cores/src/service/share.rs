@@ -1,6 +1,6 @@
 //! Kafka's share groups at the partitions of a shard; and at their coordinator, what needs the way to other shards.
 
-use super::Desk;
+use super::ShardService;
 use super::queue::Manner;
 use crate::fetching::only;
 use crate::queue::QueueStanding;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// So many partitions have a command under way for one request: they share the journal's writes.
 const AT_ONCE: usize = 256;
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) fn acquire_shared(
         self: Rc<Self>,
         ask: AcquireShared,

@@ -1,7 +1,7 @@
 //! Who reads under a subscription's name without being a member of its group. The controller knows them in memory, for as long as
 //! their nodes say so again. Nothing is decided by it: it is for people, who are warned.
 
-use super::Desk;
+use super::ShardService;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::Result;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(super) struct Readers {
     swept: Option<Mono>,
 }
 
-impl<B: IoBackend> Desk<B> {
+impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn note_reader(self: Rc<Self>, note: NoteReader) -> Result<u64> {
         let (now, mut readers, name) =
             (self.shard.backend().now(), self.readers.borrow_mut(), note.subscription);
