@@ -15,12 +15,12 @@ mod moves;
 mod nodes;
 mod parcel;
 mod queue;
+mod reassignment_manager;
 mod recover;
 mod request;
 mod router;
 mod service;
 mod share;
-mod steward;
 
 pub use fetching::{FetchBounds, Ticket, only};
 pub use isr::{OutOfSync, OutOfSyncReport};

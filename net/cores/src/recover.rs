@@ -3,9 +3,9 @@
 //! heals as after any loss. It may be cut short and repeated.
 
 use crate::moves::{Seize, Surveyed};
+use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
-use crate::steward::AT_ONCE;
 use flumen_engine::metadata::{Command, MetadataView, Node, NodeState, Place, Reshape};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Holding, Loss, Survey};
@@ -120,7 +120,7 @@ impl<B: IoBackend> Router<B> {
         for ((node, shard), raft_groups) in kept {
             self.ask_at(node, shard, Seize(raft_groups)).await?;
         }
-        for some in empty.chunks(AT_ONCE) {
+        for some in empty.chunks(PARTITIONS_PER_COMMAND) {
             self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;
         }
         Ok(())

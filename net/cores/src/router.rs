@@ -8,9 +8,9 @@ use crate::fetching::{Shared, Ticket};
 use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, Witness};
 use crate::nodes::Nodes;
+use crate::reassignment_manager::ReassignmentManager;
 use crate::request::{AnyAnswer, AnyRequest, Request};
 use crate::service::ShardService;
-use crate::steward::Steward;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_engine::{Leadership, Shard};
@@ -138,7 +138,7 @@ impl<B: IoBackend> Router<B> {
         drop(self.backend.spawn(service.clone().run()));
         drop(self.backend.spawn(service.clone().run_dead_letter_writer()));
         if shard.id() == CONTROLLER && !self.is_alone() {
-            drop(self.backend.spawn(Steward::new(self.clone(), service.clone()).run()));
+            drop(self.backend.spawn(ReassignmentManager::new(self.clone(), service.clone()).run()));
             drop(self.backend.spawn(self.clone().listen_to_nodes(shard.clone())));
             drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
         }

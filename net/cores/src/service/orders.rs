@@ -2,7 +2,7 @@
 
 use super::ShardService;
 use crate::moves::{Elect, Reassign, Seize};
-use crate::steward::AT_ONCE;
+use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
     Reshape,
@@ -146,7 +146,7 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn reassign(self: Rc<Self>, Reassign(asked): Reassign) -> Result<Vec<Result<()>>> {
         let mut results = Vec::with_capacity(asked.len());
-        for some in asked.chunks(AT_ONCE) {
+        for some in asked.chunks(PARTITIONS_PER_COMMAND) {
             let mut assignments = Vec::new();
             self.shard.control_or_refuse()?.metadata.read(|metadata| {
                 let mut placer = Placer {

@@ -14,26 +14,26 @@ use flumen_engine::metadata::{Assignment, MetadataView, Move, Node, NodeState, P
 use flumen_io::{IoBackend, Mono};
 use flumen_model::cluster::{Progress, Survey};
 use flumen_model::{NodeId, RaftGroupId, Result};
-use progress::{bytes_left, has_arrived, obstacles};
+use progress::{bytes_left, is_complete, obstacles};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 /// Partitions in one command.
-pub(crate) const AT_ONCE: usize = 4096;
+pub(crate) const PARTITIONS_PER_COMMAND: usize = 4096;
 /// So long a balance waits for partitions without a leader, and so often it is looked whether those that must move have one.
-const LEADERS_WITHIN: Duration = Duration::from_secs(3);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a plan was made for: when that changes, so does the plan.
 #[derive(Clone, Default, PartialEq)]
-struct Situation {
+struct ClusterShape {
     nodes: Vec<Node>,
     dead: BTreeSet<NodeId>,
     balance: Option<u64>,
 }
 
-impl Situation {
+impl ClusterShape {
     /// A node that is away for now: a balance without it would have to be made again.
     fn awaited(&self) -> Option<&Node> {
         self.nodes.iter().find(|node| {
@@ -46,9 +46,9 @@ impl Situation {
 
 /// What a controller keeps for as long as it is one.
 #[derive(Default)]
-struct Memory {
+struct PlanState {
     offline_since: BTreeMap<NodeId, Mono>,
-    situation: Situation,
+    shape: ClusterShape,
     since: Mono,
     steps: VecDeque<Step>,
     /// The version of the metadata that the plan was made from, and when.
@@ -56,7 +56,7 @@ struct Memory {
     /// The plan has the balance that is asked for.
     has_balance: bool,
     /// Partitions that must move, and had no leader then.
-    unled: usize,
+    leaderless: usize,
     /// Nodes without room, as of the last survey.
     full: BTreeSet<NodeId>,
     /// The version of the metadata in which there was nothing to do.
@@ -64,15 +64,15 @@ struct Memory {
 }
 
 /// See the head of this file.
-pub(crate) struct Steward<B: IoBackend> {
+pub(crate) struct ReassignmentManager<B: IoBackend> {
     router: Rc<Router<B>>,
     service: Rc<ShardService<B>>,
-    memory: Memory,
+    state: PlanState,
 }
 
-impl<B: IoBackend> Steward<B> {
-    pub(crate) fn new(router: Rc<Router<B>>, service: Rc<ShardService<B>>) -> Steward<B> {
-        Steward { router, service, memory: Memory::default() }
+impl<B: IoBackend> ReassignmentManager<B> {
+    pub(crate) fn new(router: Rc<Router<B>>, service: Rc<ShardService<B>>) -> ReassignmentManager<B> {
+        ReassignmentManager { router, service, state: PlanState::default() }
     }
 
     /// Works whenever this node leads the metadata, until it ends.
@@ -80,14 +80,14 @@ impl<B: IoBackend> Steward<B> {
         let shard = self.service.shard().clone();
         let Some(control) = shard.control() else { return };
         while !self.router.is_closed() {
-            shard.backend().sleep(LOOK_EVERY).await;
+            shard.backend().sleep(RECONCILE_INTERVAL).await;
             let view = control.view();
             if !control.metadata.is_serving() || !view.has_moves() {
-                self.memory = Memory::default();
+                self.state = PlanState::default();
                 self.service.progress.take();
-            } else if let Err(error) = self.look(&view).await {
+            } else if let Err(error) = self.reconcile(&view).await {
                 tracing::info!(%error, "the plan of moves is made anew");
-                self.memory.situation = Situation::default();
+                self.state.shape = ClusterShape::default();
             }
         }
     }
@@ -99,40 +99,42 @@ impl<B: IoBackend> Steward<B> {
     /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
     async fn survey(&mut self, view: &MetadataView, survey: Survey) -> Surveyed {
         let found = self.router.survey(view.nodes().iter().filter(|node| !node.offline), survey).await;
-        let (memory, full) = (&mut self.memory, found.full());
-        if memory.full != full {
-            memory
+        let (state, full) = (&mut self.state, found.full());
+        if state.full != full {
+            state
                 .steps
                 .retain(|step| !budget::receivers(&step.from, &step.to).any(|node| full.contains(&node)));
-            (memory.full, memory.planned) = (full, None);
+            (state.full, state.planned) = (full, None);
         }
         found
     }
 
-    async fn look(&mut self, view: &MetadataView) -> Result<()> {
-        self.look_at_nodes(view).await?;
-        if self.memory.idle_at == Some(view.version()) {
+    async fn reconcile(&mut self, view: &MetadataView) -> Result<()> {
+        self.check_nodes(view).await?;
+        if self.state.idle_at == Some(view.version()) {
             return Ok(());
         }
-        let voters = balance::voters(view, &self.memory.situation.dead);
+        let voters = balance::voters(view, &self.state.shape.dead);
         if view.nodes().iter().any(|node| node.votes != voters.contains(&node.id)) {
             tracing::info!(?voters, "other nodes shall vote on the metadata");
             return self.commit(Reshape::SetVoters(voters)).await;
         }
         self.plan(view).await;
         let moving: Vec<&Partition> = view.partitions().filter(|one| one.moving.is_some()).collect();
-        let is_still = moving.is_empty() && !view.has_leavers();
-        let found = if is_still { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
-        self.tell(view, &moving, &found);
-        let Memory { steps, situation, has_balance, unled, full, .. } = &self.memory;
-        match situation.balance {
+        let is_idle = moving.is_empty() && !view.has_leavers();
+        let found = if is_idle { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
+        self.publish_progress(view, &moving, &found);
+        let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
+        match shape.balance {
             _ if !steps.is_empty() => {}
             Some(ticket) if *has_balance => self.commit(Reshape::EndBalance(ticket)).await?,
-            None if is_still && *unled == 0 && full.is_empty() => self.memory.idle_at = Some(view.version()),
+            None if is_idle && *leaderless == 0 && full.is_empty() => {
+                self.state.idle_at = Some(view.version())
+            }
             _ => {}
         }
-        let arrived = moving.iter().filter_map(|one| Some((one.raft_group, has_arrived(view, one, &found)?)));
-        for some in arrived.collect::<Vec<_>>().chunks(AT_ONCE) {
+        let arrived = moving.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &found)?)));
+        for some in arrived.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
             self.commit(Reshape::FinishMoves(some.to_vec())).await?;
         }
         self.begin_moves(view, &moving, &found).await?;
@@ -140,17 +142,17 @@ impl<B: IoBackend> Steward<B> {
     }
 
     /// Notes who is dead, and drops a plan that was made for other nodes.
-    async fn look_at_nodes(&mut self, view: &MetadataView) -> Result<()> {
-        let (now, limits, memory) =
-            (self.router.backend().now(), self.service.shard().limits(), &mut self.memory);
+    async fn check_nodes(&mut self, view: &MetadataView) -> Result<()> {
+        let (now, limits, state) =
+            (self.router.backend().now(), self.service.shard().limits(), &mut self.state);
         let offline = view.nodes().iter().filter(|node| node.offline);
-        memory.offline_since = offline
-            .map(|node| (node.id, memory.offline_since.get(&node.id).copied().unwrap_or(now)))
+        state.offline_since = offline
+            .map(|node| (node.id, state.offline_since.get(&node.id).copied().unwrap_or(now)))
             .collect();
-        let is_long =
+        let is_timed_out =
             |since: Mono| (1..=now.since(since).as_millis() as u64).contains(&limits.replace_after_ms);
         // Its machine has joined again with an empty disk.
-        let is_succeeded = |id: NodeId| {
+        let is_replaced = |id: NodeId| {
             let address = view.node(id).and_then(Node::peer_address);
             limits.replace_after_ms > 0
                 && view
@@ -159,9 +161,9 @@ impl<B: IoBackend> Steward<B> {
                     .any(|other| !other.offline && other.counts() && other.peer_address() == address)
         };
         let dead =
-            memory.offline_since.iter().filter(|(node, since)| is_long(**since) || is_succeeded(**node));
+            state.offline_since.iter().filter(|(node, since)| is_timed_out(**since) || is_replaced(**node));
         let dead: BTreeSet<NodeId> = dead.map(|(node, _)| *node).collect();
-        let old = &memory.situation;
+        let old = &state.shape;
         if (&old.nodes[..], &old.dead, old.balance) == (view.nodes(), &dead, view.balance_ticket()) {
             return Ok(());
         }
@@ -173,45 +175,43 @@ impl<B: IoBackend> Steward<B> {
         }
         // A controller before this one may have emptied it.
         let was_emptied = |id| old.dead.contains(&id) || view.partitions().all(|one| one.on(id).is_none());
-        let is_there = |id| view.node(id).is_some_and(|node| !node.offline);
+        let is_online = |id| view.node(id).is_some_and(|node| !node.offline);
         let is_back = old
             .nodes
             .iter()
-            .any(|was| was.offline && was.counts() && is_there(was.id) && was_emptied(was.id));
-        let situation = Situation { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
-        *memory = Memory {
-            offline_since: std::mem::take(&mut memory.offline_since),
-            situation,
+            .any(|was| was.offline && was.counts() && is_online(was.id) && was_emptied(was.id));
+        let shape = ClusterShape { nodes: view.nodes().to_vec(), dead, balance: view.balance_ticket() };
+        *state = PlanState {
+            offline_since: std::mem::take(&mut state.offline_since),
+            shape,
             since: now,
-            ..Memory::default()
+            ..PlanState::default()
         };
         if is_back && limits.auto_balance { self.commit(Reshape::Balance).await } else { Ok(()) }
     }
 
     /// Makes a plan, unless there is one or nothing has changed.
     async fn plan(&mut self, view: &MetadataView) {
-        let (now, limits, memory) =
-            (self.router.backend().now(), self.service.shard().limits(), &self.memory);
-        let balances =
-            memory.situation.balance.is_some() && !memory.has_balance && memory.situation.awaited().is_none();
+        let (now, limits, state) = (self.router.backend().now(), self.service.shard().limits(), &self.state);
+        let balances = state.shape.balance.is_some() && !state.has_balance && state.shape.awaited().is_none();
         let is_fresh = |(version, at): (u64, Mono)| {
             version == view.version()
-                && ((memory.unled == 0 && memory.full.is_empty()) || now.since(at) < LEADERS_WITHIN)
+                && ((state.leaderless == 0 && state.full.is_empty()) || now.since(at) < LEADERLESS_TIMEOUT)
         };
-        if !balances && (!memory.steps.is_empty() || memory.planned.is_some_and(is_fresh)) {
+        if !balances && (!state.steps.is_empty() || state.planned.is_some_and(is_fresh)) {
             return;
         }
         let mut facts = Facts {
             led: None,
-            dead: memory.situation.dead.clone(),
-            full: memory.full.clone(),
+            dead: state.shape.dead.clone(),
+            full: state.full.clone(),
             grows: limits.default_replicas > 1,
             balances: false,
             per_shard_max: limits.partitions_per_shard_max,
         };
         // Mostly there is nothing to do, and nobody need be asked.
         let needed = self.compute(view, &facts).await;
-        (self.memory.planned, self.memory.unled) = (Some((view.version(), now)), 0);
+        (self.state.planned, self.state.leaderless) = (Some((view.version(), now)), 0);
         if needed.is_empty() && !balances && facts.full.is_empty() {
             return;
         }
@@ -220,12 +220,12 @@ impl<B: IoBackend> Steward<B> {
         let led: BTreeMap<_, _> = leaders
             .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
             .collect();
-        facts.full = self.memory.full.clone();
+        facts.full = self.state.full.clone();
         facts.balances = balances
-            && (led.len() == view.partition_count() || now.since(self.memory.since) > LEADERS_WITHIN);
-        self.memory.unled = needed.iter().filter(|step| !led.contains_key(&step.raft_group)).count();
-        self.memory.has_balance |= facts.balances;
-        self.memory.steps = self.compute(view, &Facts { led: Some(led), ..facts }).await.into();
+            && (led.len() == view.partition_count() || now.since(self.state.since) > LEADERLESS_TIMEOUT);
+        self.state.leaderless = needed.iter().filter(|step| !led.contains_key(&step.raft_group)).count();
+        self.state.has_balance |= facts.balances;
+        self.state.steps = self.compute(view, &Facts { led: Some(led), ..facts }).await.into();
     }
 
     async fn compute(&self, view: &MetadataView, facts: &Facts) -> Vec<Step> {
@@ -239,7 +239,7 @@ impl<B: IoBackend> Steward<B> {
         moving: &[&Partition],
         found: &Surveyed,
     ) -> Result<()> {
-        let (shard, Memory { steps, full, .. }) = (self.service.shard(), &mut self.memory);
+        let (shard, PlanState { steps, full, .. }) = (self.service.shard(), &mut self.state);
         let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
         for one in moving.iter().filter(|one| found.leader(one.raft_group).is_some()) {
             let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
@@ -247,19 +247,19 @@ impl<B: IoBackend> Steward<B> {
             if !budget::receivers(before, &to)
                 .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.offline))
             {
-                budget.take(before, &to, bytes_left(one, found));
+                budget.reserve(before, &to, bytes_left(one, found));
             }
         }
         let (newest, mut begun) = (shard.control_or_refuse()?.view(), Vec::new());
         let mut waiting = Vec::new();
-        for step in steps.drain(..steps.len().min(AT_ONCE)) {
+        for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
             // A person may have had other plans for it.
-            let holds =
+            let is_still_valid =
                 |one: &Partition| one.places() == step.from && newest.check_places(one, &step.to).is_ok();
             if !budget.admits(&step.from, &step.to, step.bytes) {
                 waiting.push(step);
-            } else if newest.partition(step.raft_group).is_some_and(|(_, one)| holds(one)) {
-                budget.take(&step.from, &step.to, step.bytes);
+            } else if newest.partition(step.raft_group).is_some_and(|(_, one)| is_still_valid(one)) {
+                budget.reserve(&step.from, &step.to, step.bytes);
                 begun.push((step.raft_group, Assignment { places: step.to, is_single: None }));
             }
         }
@@ -268,10 +268,10 @@ impl<B: IoBackend> Steward<B> {
     }
 
     async fn remove_nodes(&self, view: &MetadataView, found: &Surveyed) -> Result<()> {
-        let are_without = [RaftGroupId::METADATA, RaftGroupId::POSITIONS]
+        let are_voters_settled = [RaftGroupId::METADATA, RaftGroupId::POSITIONS]
             .iter()
             .all(|raft_group| found.fence(*raft_group, view.voters_ticket()).is_some());
-        for node in view.nodes().iter().filter(|node| are_without && !node.stays() && !node.votes) {
+        for node in view.nodes().iter().filter(|node| are_voters_settled && !node.stays() && !node.votes) {
             if view.partitions().all(|partition| partition.on(node.id).is_none()) {
                 self.commit(Reshape::RemoveNode(node.id)).await?;
                 tracing::warn!(node = node.id.0, "a node has left the cluster");
@@ -280,8 +280,8 @@ impl<B: IoBackend> Steward<B> {
         Ok(())
     }
 
-    fn tell(&self, view: &MetadataView, moving: &[&Partition], found: &Surveyed) {
-        let steps = &self.memory.steps;
+    fn publish_progress(&self, view: &MetadataView, moving: &[&Partition], found: &Surveyed) {
+        let steps = &self.state.steps;
         let progress = Progress {
             moving: moving.iter().map(|partition| partition.raft_group).collect(),
             waiting: steps
@@ -296,7 +296,7 @@ impl<B: IoBackend> Steward<B> {
             leaders_astray: 0,
             is_balancing: view.balance_ticket().is_some(),
             leaving: view.nodes().iter().filter(|node| !node.stays()).map(|node| node.id).collect(),
-            obstacles: obstacles(view, &self.memory, moving, found),
+            obstacles: obstacles(view, &self.state, moving, found),
         };
         self.service.progress.replace(Some((view.version(), progress)));
     }

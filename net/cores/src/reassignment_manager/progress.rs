@@ -1,6 +1,6 @@
 //! How far moves are, by what their replicas have said: what has arrived, what is left, and what stands in the way. Pure.
 
-use super::Memory;
+use super::PlanState;
 use crate::moves::Surveyed;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
@@ -16,7 +16,7 @@ fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) ->
 
 /// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
 /// Of these only one that was there before may be away, or full.
-pub(super) fn has_arrived(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
+pub(super) fn is_complete(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
     let ticket = partition.moving.as_ref()?.ticket;
     let fence = found.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
@@ -42,21 +42,21 @@ pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
 /// Nodes that hold something up, and what a person can do.
 pub(super) fn obstacles(
     view: &MetadataView,
-    memory: &Memory,
+    state: &PlanState,
     moving: &[&Partition],
     found: &Surveyed,
 ) -> Vec<(NodeId, String)> {
-    let situation = &memory.situation;
+    let shape = &state.shape;
     let obstacle = |node: &Node| {
         let id = node.id;
         let awaits = |one: &&Partition| one.wanted().iter().any(|new| new.node == id && one.is_newcomer(new));
-        let is_awaited = situation.balance.is_some() && situation.awaited() == Some(node);
+        let is_awaited = shape.balance.is_some() && shape.awaited() == Some(node);
         if is_awaited || (node.offline && moving.iter().any(awaits)) {
             return Some(format!(
                 "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
             ));
         }
-        if memory.full.contains(&id) && moving.iter().any(awaits) {
+        if state.full.contains(&id) && moving.iter().any(awaits) {
             return Some(format!(
                 "node {id} has a full disk, and moves wait for it: give it room, or take them back"
             ));
@@ -67,15 +67,15 @@ pub(super) fn obstacles(
                 "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
             ));
         }
-        let shall_be_empty = node.state != NodeState::Active || situation.dead.contains(&id);
-        let (led, unled): (Vec<&Partition>, Vec<_>) =
+        let must_be_empty = node.state != NodeState::Active || shape.dead.contains(&id);
+        let (led, leaderless): (Vec<&Partition>, Vec<_>) =
             moving.iter().partition(|one| found.leader(one.raft_group).is_some());
-        if !(shall_be_empty && memory.steps.is_empty() && led.is_empty()) {
+        if !(must_be_empty && state.steps.is_empty() && led.is_empty()) {
             return None;
         }
         match view.partitions().filter(|partition| partition.on(id).is_some()).count() {
             0 => None,
-            kept if memory.unled + unled.len() > 0 => Some(format!(
+            kept if state.leaderless + leaderless.len() > 0 => Some(format!(
                 "node {id} keeps replicas ({kept}) of partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
             )),
             kept => Some(format!(

@@ -13,7 +13,7 @@ pub(super) struct Budget<'a> {
     view: &'a MetadataView,
     bytes_max: u64,
     /// Moves and their bytes, by node and by whether they are repairs.
-    taken: BTreeMap<(NodeId, bool), (usize, u64)>,
+    reserved: BTreeMap<(NodeId, bool), (usize, u64)>,
 }
 
 /// The nodes to which a move copies.
@@ -23,21 +23,21 @@ pub(super) fn receivers(from: &[Place], to: &[Place]) -> impl Iterator<Item = No
 
 impl<'a> Budget<'a> {
     pub(super) fn new(view: &'a MetadataView, bytes_max: u64) -> Budget<'a> {
-        Budget { view, bytes_max, taken: BTreeMap::new() }
+        Budget { view, bytes_max, reserved: BTreeMap::new() }
     }
 
     /// Whether a move may begin. One always may, however large it is.
     pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
-        let mut taken = receivers(from, to).filter_map(|node| self.taken.get(&(node, is_repair)));
-        taken.all(|(moves, taken)| *moves < MOVES_MAX && taken + each <= self.bytes_max)
+        let mut reserved = receivers(from, to).filter_map(|node| self.reserved.get(&(node, is_repair)));
+        reserved.all(|(moves, reserved)| *moves < MOVES_MAX && reserved + each <= self.bytes_max)
     }
 
-    pub(super) fn take(&mut self, from: &[Place], to: &[Place], bytes: u64) {
+    pub(super) fn reserve(&mut self, from: &[Place], to: &[Place], bytes: u64) {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         for node in receivers(from, to) {
-            let (moves, taken) = self.taken.entry((node, is_repair)).or_default();
-            (*moves, *taken) = (*moves + 1, *taken + each);
+            let (moves, reserved) = self.reserved.entry((node, is_repair)).or_default();
+            (*moves, *reserved) = (*moves + 1, *reserved + each);
         }
     }
 }
@@ -56,9 +56,9 @@ mod tests {
         let (view, on) = (MetadataView::default(), |node| [(NodeId(node), ShardId(0))]);
         let mut budget = Budget::new(&view, 100);
         assert!(budget.admits(&on(1), &on(2), 1_000));
-        budget.take(&on(1), &on(2), 60);
+        budget.reserve(&on(1), &on(2), 60);
         assert!(budget.admits(&on(1), &on(2), 40) && !budget.admits(&on(1), &on(2), 41));
-        (0..MOVES_MAX).for_each(|_| budget.take(&on(1), &on(3), 0));
+        (0..MOVES_MAX).for_each(|_| budget.reserve(&on(1), &on(3), 0));
         assert!(!budget.admits(&on(1), &on(3), 0) && budget.admits(&on(1), &on(4), 100));
     }
 }
