@@ -62,7 +62,7 @@ impl<B: IoBackend> Connection<B> {
         let partitions = partitions.map(|partition| PartitionReplicas {
             leader: self.leader(partition.raft_group).node,
             wanted: partition.places().to_vec(),
-            before: partition.moving.iter().flat_map(|moving| moving.before.clone()).collect(),
+            before: partition.reassignment.iter().flat_map(|moving| moving.original.clone()).collect(),
         });
         ReplicasReply { partitions: partitions.collect() }
     }

@@ -34,7 +34,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
 
 /// The fewest replicas that a partition of the topic has.
 fn assigned(topic: &Topic) -> usize {
-    topic.partitions.iter().map(|partition| partition.wanted().len()).min().unwrap_or(1)
+    topic.partitions.iter().map(|partition| partition.target_replicas().len()).min().unwrap_or(1)
 }
 
 /// The number of topics that match, and the first of their names.
@@ -91,7 +91,7 @@ fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
         "stop_with": by_node(&standing.stop_with),
         "lost_with": by_node(&standing.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),
-        "moving": view.partitions().filter(|partition| partition.moving.is_some()).count(),
+        "moving": view.partitions().filter(|partition| partition.reassignment.is_some()).count(),
         "unfinalized": shard.unfinalized().map(Feature::what).collect::<Vec<_>>(),
         "replicas_missing": standing.replicas_missing,
         "topics_with_one_replica": single["topics"],

@@ -155,7 +155,7 @@ impl Trio {
 
     /// A part that runs while a replica of the topic of `load` moves to the node that has none; then the move is taken back. With
     /// `counts_moved` it gives the bytes that were copied meanwhile, in the place of its own figures.
-    pub(crate) fn beside_move(
+    pub(crate) fn during_reassignment(
         self: Arc<Self>,
         part: Box<dyn Part>,
         load: Load,

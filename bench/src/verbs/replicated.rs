@@ -60,7 +60,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         let (trio, scene) = start("four", Setup::WithFourth)?;
         trio.preload(&MOVED, common.seconds)?;
         let beside = |name, load, counts_moved| {
-            trio.clone().beside_move(scene.produce(name, load, Press::Window), MOVED, counts_moved)
+            trio.clone().during_reassignment(scene.produce(name, load, Press::Window), MOVED, counts_moved)
         };
         parts.extend([scene.produce("still", SINGLE, Press::Window), beside("moving", SINGLE, false)]);
         parts.extend([

@@ -23,7 +23,7 @@ impl Layout<'_> {
 
     /// A replica that has to be made, and finds no room, is as good as dead. One that a person or a balance wants there waits.
     fn objection_in(&self, part: &Part<'_>, place: Place) -> Objection {
-        let Some(Move { before, .. }) = part.partition.moving.as_deref() else {
+        let Some(Move { original: before, .. }) = part.partition.reassignment.as_deref() else {
             return self.objection(place);
         };
         let is_needed = before.len() < part.places.len()

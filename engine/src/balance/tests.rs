@@ -42,7 +42,7 @@ impl Cluster {
         let mut group = Cluster { machine: Metadata::new(), index: 0 };
         let members = (1..=nodes).map(|node| member(node, shards)).collect();
         group.run(Command::Init(Init::cluster(Uuid::max(), members, UnixMillis(5))));
-        group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
+        group.run(Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS });
         group
     }
 
@@ -117,8 +117,9 @@ impl Cluster {
     fn carry_out(&mut self, facts: &Facts) -> u64 {
         let steps = self.begin(facts);
         let view = self.machine.view();
-        let moves = view.partitions().filter_map(|one| Some((one.raft_group, one.moving.as_ref()?.ticket)));
-        self.run(Reshape::FinishMoves(moves.collect()).into());
+        let moves =
+            view.partitions().filter_map(|one| Some((one.raft_group, one.reassignment.as_ref()?.ticket)));
+        self.run(Reshape::FinishReassignments(moves.collect()).into());
         steps.iter().map(|step| step.bytes).sum()
     }
 

@@ -129,7 +129,7 @@ impl<B: IoBackend> Shard<B> {
                 "this node is alone: start it with --peer, and others with --join",
             ));
         }
-        if !view.has_moves() {
+        if !view.has_reassignments() {
             let is_passed = |node: &Node| {
                 replaces || control.features_of(node.id).is_some_and(|known| known & features != 0)
             };

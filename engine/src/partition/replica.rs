@@ -7,7 +7,7 @@ use crate::recent::Recent;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_log::RaftGroupLog;
-use flumen_model::node::limits::{Limits, MOVING_REPLICAS_MAX};
+use flumen_model::node::limits::{Limits, REASSIGNMENT_REPLICAS_MAX};
 use flumen_model::{Code, Error, NodeId, Result, ShardId};
 use flumen_replication::{Driver, Entry, EntryKind, Index, ReplicaId, Term};
 use smallvec::SmallVec;
@@ -31,7 +31,7 @@ impl<B: IoBackend> Partition<B> {
 
     /// On how many nodes some replicas are: one that moves between two cores is there twice.
     pub(super) fn nodes_among(&self, ids: impl Iterator<Item = ReplicaId>) -> usize {
-        let mut nodes = SmallVec::<[_; MOVING_REPLICAS_MAX]>::new();
+        let mut nodes = SmallVec::<[_; REASSIGNMENT_REPLICAS_MAX]>::new();
         for node in ids.map(|id| self.place_of(id).map(|(node, _)| node)) {
             if node.is_none() || !nodes.contains(&node) {
                 nodes.push(node);

@@ -79,8 +79,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// The move that brings a group's replica here, unless it makes good the loss of another one.
     fn planned_reassignment<'v>(&self, view: &'v MetadataView, raft_group: RaftGroupId) -> Option<&'v Move> {
-        let moving = view.partition(raft_group)?.1.moving.as_deref()?;
-        (!moving.before.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.before))
+        let moving = view.partition(raft_group)?.1.reassignment.as_deref()?;
+        (!moving.original.contains(&(self.node, self.id)) && !view.is_any_offline(&moving.original))
             .then_some(moving)
     }
 
@@ -213,11 +213,12 @@ impl<B: IoBackend> Shard<B> {
         let unavailable = || Error::new(Code::NotReady, "no other replica answers");
         let (mut others, sources, view) =
             (partition.others(), self.copies.sources.borrow().clone(), self.view());
-        let moving = view.partition(partition.raft_group()).and_then(|(_, placed)| placed.moving.as_ref());
+        let moving =
+            view.partition(partition.raft_group()).and_then(|(_, placed)| placed.reassignment.as_ref());
         others.sort_by_key(|place| {
             (
                 view.node(place.0).is_some_and(|node| node.offline),
-                moving.is_some_and(|moving| !moving.before.contains(place)),
+                moving.is_some_and(|moving| !moving.original.contains(place)),
             )
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
@@ -248,7 +249,7 @@ impl<B: IoBackend> Shard<B> {
     fn reassignment_rate(&self, raft_group: RaftGroupId) -> Option<u64> {
         let view = self.view.borrow();
         let (moving, own) = (self.planned_reassignment(&view, raft_group)?, view.node(self.node)?);
-        let sources = moving.before.iter().filter_map(|(node, _)| view.node(*node));
+        let sources = moving.original.iter().filter_map(|(node, _)| view.node(*node));
         let rates = sources
             .map(|node| node.throttles[Side::Leader as usize])
             .chain([own.throttles[Side::Follower as usize]]);

@@ -48,11 +48,11 @@ impl Aim {
         }
         let (_, placed) = view.partition(raft_group)?;
         let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id).collect();
-        let (voters, learners) = placed.wanted().split_at(placed.voters().len());
+        let (voters, learners) = placed.target_replicas().split_at(placed.voters().len());
         Some(Aim {
             voters: ids(voters),
             learners: ids(learners),
-            ticket: placed.moving.as_ref().map(|moving| moving.ticket),
+            ticket: placed.reassignment.as_ref().map(|moving| moving.ticket),
         })
     }
 

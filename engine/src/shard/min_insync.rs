@@ -23,6 +23,6 @@ impl<B: IoBackend> Shard<B> {
 
 /// The setting and the fewest replicas of any partition, if those are fewer.
 fn capped(topic: &Topic, settings: &TopicSettings) -> Option<(usize, usize)> {
-    let fewest = topic.partitions.iter().map(|partition| partition.wanted().len()).min()?;
+    let fewest = topic.partitions.iter().map(|partition| partition.target_replicas().len()).min()?;
     (fewest < settings.replicas_min()).then(|| (settings.replicas_min(), fewest))
 }

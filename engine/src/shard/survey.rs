@@ -28,7 +28,7 @@ impl<B: IoBackend> Shard<B> {
         for some in self.partitions().chunks(AT_ONCE) {
             let meant = some.iter().filter(|one| match asked {
                 Survey::Moving => {
-                    view.partition(one.raft_group()).is_some_and(|(_, placed)| placed.moving.is_some())
+                    view.partition(one.raft_group()).is_some_and(|(_, placed)| placed.reassignment.is_some())
                 }
                 Survey::Led => one.is_serving(),
                 Survey::All => true,

@@ -44,7 +44,7 @@ use view::Tables;
 /// The bit is that of the superblock's feature.
 pub const FEATURE_CLUSTER: u64 = 4;
 /// The one behind nodes that join and leave, and replicas that move.
-pub const FEATURE_MOVES: u64 = 128;
+pub const FEATURE_REASSIGNMENTS: u64 = 128;
 
 /// What a command did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,9 +122,9 @@ impl Metadata {
     ///
     /// # Errors
     /// As there.
-    pub fn rehearse_with_moves(&self, command: &Command) -> Result<Outcome> {
+    pub fn validate_with_reassignments(&self, command: &Command) -> Result<Outcome> {
         let mut copy = self.clone();
-        copy.change(&Command::FinalizeFeatures { features: FEATURE_MOVES })?;
+        copy.change(&Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS })?;
         copy.change(command)
     }
 

@@ -2,7 +2,7 @@
 //! node what that one leads, and is answered when it changes.
 
 use crate::leaders::Witness;
-use crate::moves::{Leaderships, LedThere};
+use crate::reassignment::{Leaderships, LedThere};
 use crate::router::{CONTROLLER, Router};
 use crate::service::ShardService;
 use flumen_engine::{Leadership, Shard};
@@ -26,7 +26,7 @@ impl<B: IoBackend> Router<B> {
         let mut known = BTreeSet::from([shard.node()]);
         while !self.is_closed() {
             let view = shard.view();
-            for node in view.nodes().iter().filter(|node| view.has_moves() && known.insert(node.id)) {
+            for node in view.nodes().iter().filter(|node| view.has_reassignments() && known.insert(node.id)) {
                 drop(self.backend().spawn(self.clone().listen_to(node.id, shard.clone())));
             }
             self.backend().sleep(LOOK_EVERY).await;

@@ -11,10 +11,10 @@ mod hearsay;
 mod isr;
 mod leaders;
 mod lines;
-mod moves;
 mod nodes;
 mod parcel;
 mod queue;
+mod reassignment;
 mod reassignment_manager;
 mod recover;
 mod request;
@@ -26,8 +26,8 @@ pub use fetching::{FetchBounds, Ticket, only};
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
-pub use moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+pub use reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
     DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,

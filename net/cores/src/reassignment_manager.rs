@@ -5,7 +5,7 @@
 mod budget;
 mod progress;
 
-use crate::moves::Surveyed;
+use crate::reassignment::Surveyed;
 use crate::router::Router;
 use crate::service::ShardService;
 use budget::Budget;
@@ -82,7 +82,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         while !self.router.is_closed() {
             shard.backend().sleep(RECONCILE_INTERVAL).await;
             let view = control.view();
-            if !control.metadata.is_serving() || !view.has_moves() {
+            if !control.metadata.is_serving() || !view.has_reassignments() {
                 self.state = PlanState::default();
                 self.service.progress.take();
             } else if let Err(error) = self.reconcile(&view).await {
@@ -120,10 +120,11 @@ impl<B: IoBackend> ReassignmentManager<B> {
             return self.commit(Reshape::SetVoters(voters)).await;
         }
         self.plan(view).await;
-        let moving: Vec<&Partition> = view.partitions().filter(|one| one.moving.is_some()).collect();
-        let is_idle = moving.is_empty() && !view.has_leavers();
+        let reassigning: Vec<&Partition> =
+            view.partitions().filter(|one| one.reassignment.is_some()).collect();
+        let is_idle = reassigning.is_empty() && !view.has_leavers();
         let found = if is_idle { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
-        self.publish_progress(view, &moving, &found);
+        self.publish_progress(view, &reassigning, &found);
         let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
         match shape.balance {
             _ if !steps.is_empty() => {}
@@ -133,11 +134,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
             }
             _ => {}
         }
-        let arrived = moving.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &found)?)));
-        for some in arrived.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
-            self.commit(Reshape::FinishMoves(some.to_vec())).await?;
+        let completed =
+            reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &found)?)));
+        for some in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
+            self.commit(Reshape::FinishReassignments(some.to_vec())).await?;
         }
-        self.begin_moves(view, &moving, &found).await?;
+        self.start_reassignments(view, &reassigning, &found).await?;
         self.remove_nodes(view, &found).await
     }
 
@@ -233,16 +235,16 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     /// Begins as many steps as the budget has room for. What stands still takes none.
-    async fn begin_moves(
+    async fn start_reassignments(
         &mut self,
         view: &MetadataView,
-        moving: &[&Partition],
+        reassigning: &[&Partition],
         found: &Surveyed,
     ) -> Result<()> {
         let (shard, PlanState { steps, full, .. }) = (self.service.shard(), &mut self.state);
         let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
-        for one in moving.iter().filter(|one| found.leader(one.raft_group).is_some()) {
-            let Some(Move { before, .. }) = one.moving.as_deref() else { continue };
+        for one in reassigning.iter().filter(|one| found.leader(one.raft_group).is_some()) {
+            let Some(Move { original: before, .. }) = one.reassignment.as_deref() else { continue };
             let to = one.places();
             if !budget::receivers(before, &to)
                 .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.offline))
@@ -250,7 +252,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 budget.reserve(before, &to, bytes_left(one, found));
             }
         }
-        let (newest, mut begun) = (shard.control_or_refuse()?.view(), Vec::new());
+        let (newest, mut started) = (shard.control_or_refuse()?.view(), Vec::new());
         let mut waiting = Vec::new();
         for step in steps.drain(..steps.len().min(PARTITIONS_PER_COMMAND)) {
             // A person may have had other plans for it.
@@ -260,11 +262,11 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 waiting.push(step);
             } else if newest.partition(step.raft_group).is_some_and(|(_, one)| is_still_valid(one)) {
                 budget.reserve(&step.from, &step.to, step.bytes);
-                begun.push((step.raft_group, Assignment { places: step.to, is_single: None }));
+                started.push((step.raft_group, Assignment { places: step.to, is_single: None }));
             }
         }
         waiting.into_iter().rev().for_each(|step| steps.push_front(step));
-        if begun.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(begun)).await }
+        if started.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(started)).await }
     }
 
     async fn remove_nodes(&self, view: &MetadataView, found: &Surveyed) -> Result<()> {
@@ -280,15 +282,17 @@ impl<B: IoBackend> ReassignmentManager<B> {
         Ok(())
     }
 
-    fn publish_progress(&self, view: &MetadataView, moving: &[&Partition], found: &Surveyed) {
+    fn publish_progress(&self, view: &MetadataView, reassigning: &[&Partition], found: &Surveyed) {
         let steps = &self.state.steps;
         let progress = Progress {
-            moving: moving.iter().map(|partition| partition.raft_group).collect(),
+            moving: reassigning.iter().map(|partition| partition.raft_group).collect(),
             waiting: steps
                 .iter()
-                .filter(|step| view.partition(step.raft_group).is_none_or(|(_, one)| one.moving.is_none()))
+                .filter(|step| {
+                    view.partition(step.raft_group).is_none_or(|(_, one)| one.reassignment.is_none())
+                })
                 .count() as u32,
-            bytes_left: moving
+            bytes_left: reassigning
                 .iter()
                 .map(|one| bytes_left(one, found))
                 .chain(steps.iter().map(|step| step.bytes))
@@ -296,7 +300,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
             leaders_astray: 0,
             is_balancing: view.balance_ticket().is_some(),
             leaving: view.nodes().iter().filter(|node| !node.stays()).map(|node| node.id).collect(),
-            obstacles: obstacles(view, &self.state, moving, found),
+            obstacles: obstacles(view, &self.state, reassigning, found),
         };
         self.service.progress.replace(Some((view.version(), progress)));
     }

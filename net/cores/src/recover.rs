@@ -2,7 +2,7 @@
 //! Of each group that cannot have a leader any more, the replica with the newest log becomes the only voter; from there the cluster
 //! heals as after any loss. It may be cut short and repeated.
 
-use crate::moves::{Seize, Surveyed};
+use crate::reassignment::{Seize, Surveyed};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
@@ -79,9 +79,9 @@ impl<B: IoBackend> Router<B> {
                 || view.node(node).is_some_and(|node| node.state == NodeState::Lost || node.is_rebuilding)
         };
         // One that was leaving a disk when that was lost names it no more.
-        let met = view
-            .partitions()
-            .filter(|one| one.moving.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node)));
+        let met = view.partitions().filter(|one| {
+            one.reassignment.is_some() || one.replicas.iter().any(|replica| is_lost(replica.node))
+        });
         Ok(state
             .chain(met.map(|partition| partition.raft_group))
             .filter_map(|raft_group| loss_of(view, raft_group, &found))

@@ -5,8 +5,8 @@
 use crate::NoteReader;
 use crate::fetching::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};

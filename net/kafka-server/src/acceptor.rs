@@ -46,7 +46,7 @@ pub(crate) struct Luggage {
     pub(crate) received: BytesMut,
     pub(crate) software: String,
     pub(crate) client: String,
-    pub(crate) moves: u32,
+    pub(crate) migrations: u32,
     pub(crate) session: Option<Session>,
     pub(crate) share_sessions: ShareSessions,
 }

@@ -106,9 +106,9 @@ impl<'a> Brokers<'a> {
         // replica of: whoever has one knows more.
         let is_guessed = self.setup.listener.is_none() || partition.on(self.setup.node).is_none();
         let known = self.leader(partition.raft_group).map(|(broker, epoch)| (BrokerId(broker.id), epoch));
-        if let Some(moving) = &partition.moving {
+        if let Some(moving) = &partition.reassignment {
             let was_there =
-                |broker: &BrokerId| moving.before.iter().any(|(node, _)| id_of(*node) == broker.0);
+                |broker: &BrokerId| moving.original.iter().any(|(node, _)| id_of(*node) == broker.0);
             in_sync.retain(|broker| was_there(broker) || known.is_some_and(|(leader, _)| leader == *broker));
         }
         let guess = || match is_guessed {

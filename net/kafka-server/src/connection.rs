@@ -71,7 +71,12 @@ pub(crate) struct Connection<B: IoBackend> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    pub(crate) fn new(server: Rc<Server<B>>, setup: Arc<Setup>, stream: B::Stream, moves: u32) -> Rc<Self> {
+    pub(crate) fn new(
+        server: Rc<Server<B>>,
+        setup: Arc<Setup>,
+        stream: B::Stream,
+        migrations: u32,
+    ) -> Rc<Self> {
         let opened = server.backend().now();
         Rc::new(Connection {
             share_sessions: RefCell::default(),
@@ -87,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
             writable: Notify::new(),
             drained: Notify::new(),
             closed: Cell::new(false),
-            pull: RefCell::new(Pull::after(moves)),
+            pull: RefCell::new(Pull::after(migrations)),
             session: RefCell::default(),
             was_refused: Cell::new(false),
             silent: Cell::new(0),
@@ -194,10 +199,10 @@ impl<B: IoBackend> Connection<B> {
         }
         if !self.is_closed() {
             let (software, client) = (self.software.take(), self.client.take());
-            let moves = self.pull.borrow().moves() + 1;
+            let migrations = self.pull.borrow().migrations() + 1;
             let session = self.session.take().map(|(session, _)| session);
             let share_sessions = self.share_sessions.take();
-            let luggage = Luggage { received, software, client, moves, session, share_sessions };
+            let luggage = Luggage { received, software, client, migrations, session, share_sessions };
             self.leaving.replace(Some((core, luggage)));
             self.writable.notify_one();
         }

@@ -8,7 +8,6 @@ mod consumers;
 mod fetch;
 mod groups;
 mod metadata;
-mod moves;
 mod not_enabled;
 mod offset_commit;
 mod offset_fetch;
@@ -16,6 +15,7 @@ mod offsets;
 mod placement;
 mod produce;
 mod quorum;
+mod reassignments;
 mod records;
 mod share_fetch;
 mod share_groups;
@@ -141,8 +141,10 @@ impl<B: IoBackend> Connection<B> {
     /// The shard that has this node's replica of a partition. Whether that leads is the shard's to say.
     fn shard_of(&self, partition: &Partition) -> Coded<ShardId> {
         // While it moves, the node may have two.
-        let leader =
-            partition.moving.as_ref().and_then(|_| self.router().leaders().of(partition.raft_group)?.leader);
+        let leader = partition
+            .reassignment
+            .as_ref()
+            .and_then(|_| self.router().leaders().of(partition.raft_group)?.leader);
         let leading = leader.filter(|(node, _)| *node == self.setup.node).map(|(_, shard)| shard);
         let here = leading.or_else(|| partition.on(self.setup.node).map(|replica| replica.shard));
         here.ok_or(codes::NOT_LEADER_OR_FOLLOWER)

@@ -3,7 +3,7 @@
 
 /// So many requests in a row for one other core's partitions move a connection: a move costs about as much as they do. After
 /// each it takes twice as many, so that no client keeps its connection on the road.
-const REQUESTS: u32 = 2;
+const REQUESTS_TO_MIGRATE: u32 = 2;
 /// Larger requests and answers do not count: their copying is better shared between two cores.
 const BYTES_MAX: usize = 64 * 1024;
 
@@ -12,18 +12,18 @@ const BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct Pull {
     core: usize,
     requests: u32,
-    moves: u32,
+    migrations: u32,
 }
 
 impl Pull {
     /// That of a connection that has moved so often.
-    pub(crate) fn after(moves: u32) -> Pull {
-        Pull { moves, ..Pull::default() }
+    pub(crate) fn after(migrations: u32) -> Pull {
+        Pull { migrations, ..Pull::default() }
     }
 
     /// How often it has moved.
-    pub(crate) fn moves(&self) -> u32 {
-        self.moves
+    pub(crate) fn migrations(&self) -> u32 {
+        self.migrations
     }
 
     /// A request went to partitions of these cores; the larger of it and its answer has so many bytes.
@@ -41,7 +41,7 @@ impl Pull {
 
     /// Where a connection shall go that is `here`.
     pub(crate) fn away_from(&self, here: usize) -> Option<usize> {
-        let wanted = REQUESTS.saturating_mul(1 << self.moves.min(16));
+        let wanted = REQUESTS_TO_MIGRATE.saturating_mul(1 << self.migrations.min(16));
         (self.core != here && self.requests >= wanted).then_some(self.core)
     }
 }
@@ -50,7 +50,7 @@ impl Pull {
 mod tests {
     use super::*;
 
-    fn pulled(pull: &mut Pull, owners: &[usize], times: u32) -> Option<usize> {
+    fn preferred_after(pull: &mut Pull, owners: &[usize], times: u32) -> Option<usize> {
         (0..times).for_each(|_| pull.note(owners.iter().copied(), 100));
         pull.away_from(0)
     }
@@ -58,25 +58,25 @@ mod tests {
     #[test]
     fn a_connection_goes_where_all_that_it_asks_for_is() {
         let mut pull = Pull::default();
-        assert_eq!(pulled(&mut pull, &[0], 100), None, "it is there already");
-        assert_eq!(pulled(&mut pull, &[1, 1], REQUESTS - 1), None);
-        assert_eq!(pulled(&mut pull, &[], 100), None, "what is nowhere pulls nowhere");
-        assert_eq!(pulled(&mut pull, &[1], 1), Some(1));
+        assert_eq!(preferred_after(&mut pull, &[0], 100), None, "it is there already");
+        assert_eq!(preferred_after(&mut pull, &[1, 1], REQUESTS_TO_MIGRATE - 1), None);
+        assert_eq!(preferred_after(&mut pull, &[], 100), None, "what is nowhere pulls nowhere");
+        assert_eq!(preferred_after(&mut pull, &[1], 1), Some(1));
     }
 
     #[test]
     fn whoever_asks_everywhere_stays() {
         let mut pull = Pull::default();
         for _ in 0..100 {
-            assert_eq!(pulled(&mut pull, &[1], REQUESTS - 1), None);
-            assert_eq!(pulled(&mut pull, &[0, 1], 1), None);
+            assert_eq!(preferred_after(&mut pull, &[1], REQUESTS_TO_MIGRATE - 1), None);
+            assert_eq!(preferred_after(&mut pull, &[0, 1], 1), None);
         }
     }
 
     #[test]
     fn each_move_makes_the_next_one_rarer() {
         let mut pull = Pull::after(1);
-        assert_eq!(pulled(&mut pull, &[1], 2 * REQUESTS - 1), None);
-        assert_eq!(pulled(&mut pull, &[1], 1), Some(1));
+        assert_eq!(preferred_after(&mut pull, &[1], 2 * REQUESTS_TO_MIGRATE - 1), None);
+        assert_eq!(preferred_after(&mut pull, &[1], 1), Some(1));
     }
 }

@@ -94,12 +94,12 @@ impl<B: IoBackend> Server<B> {
 
     fn serve(self: &Rc<Self>, arrival: Arrival<B::Parts>) {
         let Arrival { parts, setup, seat, luggage } = arrival;
-        let Luggage { received, software, client, moves, session, share_sessions } = luggage;
+        let Luggage { received, software, client, migrations, session, share_sessions } = luggage;
         let stream = match self.backend().adopt(parts) {
             Ok(stream) => stream,
             Err(error) => return tracing::warn!(%error, "a connection was lost on its way to its core"),
         };
-        let connection = Connection::new(self.clone(), setup, stream, moves);
+        let connection = Connection::new(self.clone(), setup, stream, migrations);
         connection.software.replace(software);
         connection.client.replace(client);
         connection.session.replace(session.and_then(|session| self.keep(session)));

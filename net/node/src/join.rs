@@ -129,7 +129,7 @@ impl<B: IoBackend> InquiryHandler<B> {
             Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}
             Some(_) if is_out(&view, id) => return Ok(Said::Removed),
             // It cannot announce its address before the controller reaches it. The response must not wait for a controller.
-            Some(_) if is_elsewhere && view.has_moves() => drop(shard.backend().spawn(join)),
+            Some(_) if is_elsewhere && view.has_reassignments() => drop(shard.backend().spawn(join)),
             Some(_) => {}
         }
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
@@ -247,7 +247,8 @@ impl<B: IoBackend> Inquirer<B> {
     ) -> Vec<SocketAddr> {
         let me = shard.node();
         // One that does not vote never misses its leader.
-        let doubts = turn.is_multiple_of(DOUBT_EVERY) && view.has_moves() && !shard.voters().contains(&me);
+        let doubts =
+            turn.is_multiple_of(DOUBT_EVERY) && view.has_reassignments() && !shard.voters().contains(&me);
         // Until its new address is committed, it may hear a controller that it cannot reach.
         let recorded = view.node(me).and_then(|own| own.peer_address());
         let has_moved = recorded.is_some_and(|recorded| *recorded != cluster.own_address());

@@ -11,7 +11,8 @@ use crate::word::Lines;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
-    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_MOVES, Init, Member, MetadataView, Outcome,
+    Addresses, Announcement, Command, FEATURE_CLUSTER, FEATURE_REASSIGNMENTS, Init, Member, MetadataView,
+    Outcome,
 };
 use flumen_io::IoBackend;
 use flumen_io::local::LocalQueue;
@@ -243,7 +244,7 @@ async fn propose_birth<B: IoBackend>(
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
         let was_empty = matches!(shard.command(&init).await?, Outcome::Born);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
-        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_MOVES };
+        let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
         shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;
         if was_empty {
             drop(backend.spawn(finalize_when_grown(

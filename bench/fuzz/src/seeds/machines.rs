@@ -5,7 +5,7 @@ use crate::targets::{TOPIC_BITS, alone, born, cluster, members};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
-    FEATURE_MOVES, Init, Join, Member, NodeState, ReplicationFactor, Reshape,
+    FEATURE_REASSIGNMENTS, Init, Join, Member, NodeState, ReplicationFactor, Reshape,
 };
 use flumen_engine::offsets::{
     self, Bounds, Commit, Entry, Generation, GroupMember, Offsets, Protocol, SetGeneration, SubscriptionName,
@@ -19,7 +19,7 @@ use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    [metadata(), moves(), committed_offsets(), checkpoints(), queues()].concat()
+    [metadata(), reassignments(), committed_offsets(), checkpoints(), queues()].concat()
 }
 
 fn topic() -> TopicId {
@@ -90,10 +90,10 @@ fn metadata() -> Vec<Seed> {
 }
 
 /// A node joins, a partition moves there, and goes on.
-fn moves() -> Vec<Seed> {
+fn reassignments() -> Vec<Seed> {
     let mut state = born(cluster());
     state
-        .apply(3, &Command::FinalizeFeatures { features: FEATURE_MOVES }.encode())
+        .apply(3, &Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS }.encode())
         .expect("it fits the state");
     let raft_group = state.view().partitions().next().expect("it has a topic").raft_group;
     let to = |nodes: [u32; 3]| {
@@ -107,7 +107,7 @@ fn moves() -> Vec<Seed> {
         ("join", join.into()),
         ("arrives", Command::Announce(arrives)),
         ("assign", to([4, 2, 3])),
-        ("finish", Reshape::FinishMoves(vec![(raft_group, 6)]).into()),
+        ("finish", Reshape::FinishReassignments(vec![(raft_group, 6)]).into()),
         ("assign-again", to([4, 2, 1])),
         ("voters", Reshape::SetVoters([2, 3, 4].map(NodeId).into()).into()),
     ];

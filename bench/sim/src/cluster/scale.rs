@@ -5,7 +5,7 @@
 use super::REPLICAS;
 use super::site::{self, Seen};
 use crate::face::{Answer, Asker};
-use flumen_engine::metadata::{Command, CreateTopic, FEATURE_MOVES, Init, Member, Metadata};
+use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster};
 use flumen_model::node::limits::Limits;
@@ -117,7 +117,7 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
     });
     let birth = [
         Command::Init(Init::cluster(id(0), members.collect(), UnixMillis(0))),
-        Command::FinalizeFeatures { features: FEATURE_MOVES },
+        Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS },
     ];
     let creations = topics(partitions).zip(0..).map(|((name, partitions), id_bits)| {
         let (name, settings, replication) =

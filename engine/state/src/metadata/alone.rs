@@ -46,7 +46,7 @@ impl Metadata {
                 born: FirstReplicas { lowest: replica.id, count: 1 },
                 replicas: [replica].into_iter().collect(),
                 is_single: false,
-                moving: None,
+                reassignment: None,
                 retired: Vec::new(),
             }
         };

@@ -1,8 +1,8 @@
 //! The changes of the metadata, one function each: all or nothing. What refuses does so before the first write.
 
 mod members;
-mod moves;
 mod nodes;
+mod reassignments;
 mod replace;
 
 use super::command::{AlterTopic, Command, CreateTopic};
@@ -126,7 +126,7 @@ impl Metadata {
             first_raft_group: self.next_raft_group,
             old,
             per_shard_max,
-            minds_racks: self.tables.has_moves(),
+            minds_racks: self.tables.has_reassignments(),
         };
         let places = self.loads.place(&self.tables.nodes, &wanted)?;
         let mut ids = (self.next_replica..).map(ReplicaId);
@@ -139,7 +139,7 @@ impl Metadata {
                 // The second of two is a copy, and comes as any later replica does.
                 born: FirstReplicas {
                     lowest: replicas[0].id,
-                    count: if replicas.len() == 2 && self.tables.has_moves() {
+                    count: if replicas.len() == 2 && self.tables.has_reassignments() {
                         1
                     } else {
                         replicas.len() as u16
@@ -148,7 +148,7 @@ impl Metadata {
                 replicas,
                 leader_epoch_base: 0,
                 is_single: replication.is_single(),
-                moving: None,
+                reassignment: None,
                 retired: Vec::new(),
             }
         };

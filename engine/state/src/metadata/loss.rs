@@ -40,8 +40,10 @@ impl MetadataView {
 impl Standing {
     fn add(&mut self, partition: &Partition, wanted: usize) {
         // Until a move is over, nobody counts on those that come.
-        let places =
-            partition.moving.as_ref().map_or_else(|| partition.places(), |moving| moving.before.clone());
+        let places = partition
+            .reassignment
+            .as_ref()
+            .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone());
         let is_alive = |(node, _): &&Place| self.stop_with.contains_key(node);
         let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);

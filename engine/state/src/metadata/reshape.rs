@@ -22,7 +22,7 @@ pub enum Reshape {
     /// Partitions shall lie there.
     Assign(Vec<(RaftGroupId, Assignment)>),
     /// Partitions have reached the aims of these tickets: their other replicas are retired.
-    FinishMoves(Vec<(RaftGroupId, u64)>),
+    FinishReassignments(Vec<(RaftGroupId, u64)>),
     /// The files of retired replicas are gone.
     Discarded(Vec<(RaftGroupId, ReplicaId)>),
     /// A topic shall have so many replicas.
@@ -70,7 +70,7 @@ impl Reshape {
             Reshape::RemoveNode(_) => 16,
             Reshape::SetVoters(_) => 17,
             Reshape::Assign(_) => 18,
-            Reshape::FinishMoves(_) => 19,
+            Reshape::FinishReassignments(_) => 19,
             Reshape::Discarded(_) => 20,
             Reshape::SetReplication(..) => 21,
             Reshape::BeginAgain(_) => 22,
@@ -93,7 +93,9 @@ impl Reshape {
                 put_list(out, &assignment.places, put_place);
                 out.put_u8(assignment.is_single.map_or(2, u8::from));
             }),
-            Reshape::FinishMoves(done) => put_per_partition(out, done, |out, ticket| out.put_u64_le(*ticket)),
+            Reshape::FinishReassignments(done) => {
+                put_per_partition(out, done, |out, ticket| out.put_u64_le(*ticket))
+            }
             Reshape::Discarded(replicas) => put_per_partition(out, replicas, |out, id| out.put_u64_le(id.0)),
             Reshape::SetReplication(topic, factor) => {
                 out.put_slice(topic.0.as_bytes());
@@ -121,7 +123,7 @@ impl Reshape {
             16 => Reshape::RemoveNode(NodeId(reader.u32()?)),
             17 => Reshape::SetVoters(reader.list(|reader| reader.u32().map(NodeId))?),
             18 => Reshape::Assign(read_per_partition(reader, read_assignment)?),
-            19 => Reshape::FinishMoves(read_per_partition(reader, |reader| reader.u64())?),
+            19 => Reshape::FinishReassignments(read_per_partition(reader, |reader| reader.u64())?),
             20 => Reshape::Discarded(read_per_partition(reader, |reader| reader.u64().map(ReplicaId))?),
             21 => Reshape::SetReplication(reader.topic_id()?, ReplicationFactor::from_number(reader.u16()?)),
             22 => Reshape::BeginAgain(read_per_partition(reader, read_place)?),

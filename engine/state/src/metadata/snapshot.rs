@@ -102,7 +102,7 @@ impl Metadata {
     }
 
     fn format(&self) -> u16 {
-        1 + u16::from(self.tables.is_cluster()) + u16::from(self.tables.has_moves())
+        1 + u16::from(self.tables.is_cluster()) + u16::from(self.tables.has_reassignments())
     }
 
     fn head(&self) -> Head {

@@ -37,9 +37,9 @@ pub struct Move {
     /// Names this aim: the version of the metadata that set it.
     pub ticket: u64,
     /// So many of the partition's replicas are wanted, from the first on. The others leave.
-    pub wanted: usize,
+    pub target_len: usize,
     /// Where it was when it last stood still.
-    pub before: Places,
+    pub original: Places,
     /// Whether one replica was asked for then.
     pub was_single: bool,
 }
@@ -104,7 +104,7 @@ pub struct Partition {
     /// One replica was asked for, of its topic or of this partition: it does not grow with the cluster.
     pub is_single: bool,
     /// Where it is going.
-    pub moving: Option<Box<Move>>,
+    pub reassignment: Option<Box<Move>>,
     /// Replicas that have left it and still take room: the order to delete them.
     pub retired: Vec<Replica>,
 }
@@ -116,18 +116,21 @@ impl Partition {
     }
 
     /// The replicas that it shall have.
-    pub fn wanted(&self) -> &[Replica] {
-        &self.replicas[..self.moving.as_ref().map_or(self.replicas.len(), |moving| moving.wanted)]
+    pub fn target_replicas(&self) -> &[Replica] {
+        &self.replicas
+            [..self.reassignment.as_ref().map_or(self.replicas.len(), |reassignment| reassignment.target_len)]
     }
 
     /// Where those are.
     pub fn places(&self) -> Places {
-        self.wanted().iter().map(Replica::place).collect()
+        self.target_replicas().iter().map(Replica::place).collect()
     }
 
     /// Whether a replica has come with a move that is not over: nobody counts on it yet.
-    pub fn is_newcomer(&self, replica: &Replica) -> bool {
-        self.moving.as_ref().is_some_and(|moving| !moving.before.contains(&replica.place()))
+    pub fn is_adding(&self, replica: &Replica) -> bool {
+        self.reassignment
+            .as_ref()
+            .is_some_and(|reassignment| !reassignment.original.contains(&replica.place()))
     }
 
     /// All replicas that take room.
@@ -142,7 +145,7 @@ impl Partition {
 
     /// The replicas that shall vote. Two would stop when either is lost: then the first one votes, and the other is a copy.
     pub fn voters(&self) -> &[Replica] {
-        match self.wanted() {
+        match self.target_replicas() {
             [voter, _copy] => std::slice::from_ref(voter),
             all => all,
         }

@@ -5,7 +5,7 @@ use super::factor::ReplicationFactor;
 use super::node::Node;
 use super::paged::Paged;
 use super::topic::{Partition, PartitionRef, Place, Replica, Tombstone, Topic};
-use super::{FEATURE_CLUSTER, FEATURE_MOVES};
+use super::{FEATURE_CLUSTER, FEATURE_REASSIGNMENTS};
 use flumen_model::node::topic::TopicName;
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
 use std::sync::Arc;
@@ -51,8 +51,8 @@ impl Tables {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok().map(|at| &self.nodes[at])
     }
 
-    pub(super) fn has_moves(&self) -> bool {
-        self.is_cluster() && self.features & FEATURE_MOVES != 0
+    pub(super) fn has_reassignments(&self) -> bool {
+        self.is_cluster() && self.features & FEATURE_REASSIGNMENTS != 0
     }
 
     pub(super) fn size(&self) -> usize {
@@ -122,8 +122,8 @@ impl MetadataView {
     }
 
     /// Whether nodes may join and leave, and replicas move.
-    pub fn has_moves(&self) -> bool {
-        self.tables.has_moves()
+    pub fn has_reassignments(&self) -> bool {
+        self.tables.has_reassignments()
     }
 
     /// How many nodes there are that count.
@@ -213,7 +213,7 @@ impl MetadataView {
         let is_offline = |node| self.node(node).is_some_and(|node| node.offline);
         let (_, partition) = self.partition(raft_group)?;
         let there = partition.replicas.iter().filter(|replica| !is_offline(replica.node));
-        Some(there.min_by_key(|replica| partition.is_newcomer(replica)).map(Replica::place))
+        Some(there.min_by_key(|replica| partition.is_adding(replica)).map(Replica::place))
     }
 
     /// All topics in the order of their names.

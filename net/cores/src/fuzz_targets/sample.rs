@@ -4,8 +4,8 @@ use super::NOW;
 use crate::NoteReader;
 use crate::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::moves::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic,

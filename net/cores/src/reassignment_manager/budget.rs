@@ -6,7 +6,7 @@ use flumen_model::NodeId;
 use std::collections::BTreeMap;
 
 /// Moves under way to one node, however small they are.
-const MOVES_MAX: usize = 32;
+const REASSIGNMENTS_MAX: usize = 32;
 
 /// See the head of this file.
 pub(super) struct Budget<'a> {
@@ -30,14 +30,16 @@ impl<'a> Budget<'a> {
     pub(super) fn admits(&self, from: &[Place], to: &[Place], bytes: u64) -> bool {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         let mut reserved = receivers(from, to).filter_map(|node| self.reserved.get(&(node, is_repair)));
-        reserved.all(|(moves, reserved)| *moves < MOVES_MAX && reserved + each <= self.bytes_max)
+        reserved.all(|(reassignments, reserved)| {
+            *reassignments < REASSIGNMENTS_MAX && reserved + each <= self.bytes_max
+        })
     }
 
     pub(super) fn reserve(&mut self, from: &[Place], to: &[Place], bytes: u64) {
         let (is_repair, each) = (self.view.is_any_offline(from), bytes_each(from, to, bytes));
         for node in receivers(from, to) {
-            let (moves, reserved) = self.reserved.entry((node, is_repair)).or_default();
-            (*moves, *reserved) = (*moves + 1, *reserved + each);
+            let (reassignments, reserved) = self.reserved.entry((node, is_repair)).or_default();
+            (*reassignments, *reserved) = (*reassignments + 1, *reserved + each);
         }
     }
 }
@@ -58,7 +60,7 @@ mod tests {
         assert!(budget.admits(&on(1), &on(2), 1_000));
         budget.reserve(&on(1), &on(2), 60);
         assert!(budget.admits(&on(1), &on(2), 40) && !budget.admits(&on(1), &on(2), 41));
-        (0..MOVES_MAX).for_each(|_| budget.reserve(&on(1), &on(3), 0));
+        (0..REASSIGNMENTS_MAX).for_each(|_| budget.reserve(&on(1), &on(3), 0));
         assert!(!budget.admits(&on(1), &on(3), 0) && budget.admits(&on(1), &on(4), 100));
     }
 }

@@ -1,7 +1,7 @@
 //! How far moves are, by what their replicas have said: what has arrived, what is left, and what stands in the way. Pure.
 
 use super::PlanState;
-use crate::moves::Surveyed;
+use crate::reassignment::Surveyed;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
 use flumen_model::cluster::Holding;
@@ -17,25 +17,25 @@ fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) ->
 /// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
 /// Of these only one that was there before may be away, or full.
 pub(super) fn is_complete(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
-    let ticket = partition.moving.as_ref()?.ticket;
+    let ticket = partition.reassignment.as_ref()?.ticket;
     let fence = found.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
         holding(partition, replica, found).is_some_and(|one| one.is_whole && one.applied >= fence)
     };
     let is_excused = |replica: &Replica| {
         let is_full = holding(partition, replica, found).is_some_and(|one| one.is_full);
-        !partition.is_newcomer(replica) && (is_full || view.is_any_offline(&[replica.place()]))
+        !partition.is_adding(replica) && (is_full || view.is_any_offline(&[replica.place()]))
     };
     let voters = partition.voters();
     let is_safe = 2 * voters.iter().filter(|voter| has_all(voter)).count() > voters.len()
-        && partition.wanted().iter().all(|replica| has_all(replica) || is_excused(replica));
+        && partition.target_replicas().iter().all(|replica| has_all(replica) || is_excused(replica));
     is_safe.then_some(ticket)
 }
 
 /// What is still to be copied for a move.
 pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
     let all = found.of(partition.raft_group).iter().map(|(_, holding)| holding.bytes).max().unwrap_or(0);
-    let newcomers = partition.wanted().iter().filter(|replica| partition.is_newcomer(replica));
+    let newcomers = partition.target_replicas().iter().filter(|replica| partition.is_adding(replica));
     newcomers.map(|replica| all - holding(partition, replica, found).map_or(0, |one| one.bytes)).sum()
 }
 
@@ -43,33 +43,34 @@ pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
 pub(super) fn obstacles(
     view: &MetadataView,
     state: &PlanState,
-    moving: &[&Partition],
+    reassigning: &[&Partition],
     found: &Surveyed,
 ) -> Vec<(NodeId, String)> {
     let shape = &state.shape;
     let obstacle = |node: &Node| {
         let id = node.id;
-        let awaits = |one: &&Partition| one.wanted().iter().any(|new| new.node == id && one.is_newcomer(new));
+        let awaits =
+            |one: &&Partition| one.target_replicas().iter().any(|new| new.node == id && one.is_adding(new));
         let is_awaited = shape.balance.is_some() && shape.awaited() == Some(node);
-        if is_awaited || (node.offline && moving.iter().any(awaits)) {
+        if is_awaited || (node.offline && reassigning.iter().any(awaits)) {
             return Some(format!(
                 "node {id} is away, and moves wait for it: start it, or `flumen cluster remove {id}`"
             ));
         }
-        if state.full.contains(&id) && moving.iter().any(awaits) {
+        if state.full.contains(&id) && reassigning.iter().any(awaits) {
             return Some(format!(
                 "node {id} has a full disk, and moves wait for it: give it room, or take them back"
             ));
         }
         let is_stranded = |one: &&Partition| awaits(one) && found.leader(one.raft_group).is_none();
-        if moving.iter().any(is_stranded) {
+        if reassigning.iter().any(is_stranded) {
             return Some(format!(
                 "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
             ));
         }
         let must_be_empty = node.state != NodeState::Active || shape.dead.contains(&id);
         let (led, leaderless): (Vec<&Partition>, Vec<_>) =
-            moving.iter().partition(|one| found.leader(one.raft_group).is_some());
+            reassigning.iter().partition(|one| found.leader(one.raft_group).is_some());
         if !(must_be_empty && state.steps.is_empty() && led.is_empty()) {
             return None;
         }

@@ -1,7 +1,7 @@
 //! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
 
 use super::ShardService;
-use crate::moves::{Elect, Reassign, Seize};
+use crate::reassignment::{Elect, Reassign, Seize};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
@@ -62,7 +62,10 @@ impl<B: IoBackend> ShardService<B> {
 
     /// Commits what needs moves. What would be refused turns nothing on.
     pub(super) async fn reshape(&self, command: &Command) -> Result<()> {
-        self.shard.control_or_refuse()?.metadata.read(|metadata| metadata.rehearse_with_moves(command))??;
+        self.shard
+            .control_or_refuse()?
+            .metadata
+            .read(|metadata| metadata.validate_with_reassignments(command))??;
         let replaces = matches!(
             command,
             Command::Reshape(Reshape::Join(_))
@@ -118,7 +121,7 @@ impl<B: IoBackend> ShardService<B> {
     /// How far things are, once the steward has seen all that is committed now.
     async fn progress(&self) -> Result<Progress> {
         let (view, router) = (self.newest()?, self.router()?);
-        if !view.has_moves() {
+        if !view.has_reassignments() {
             return Ok(Progress::default());
         }
         for _ in 0..LOOKS {
@@ -184,10 +187,10 @@ impl Placer<'_> {
         let (_, partition) = view
             .partition(raft_group)
             .ok_or_else(|| Error::new(Code::UnknownTopic, "the topic was deleted"))?;
-        let assignment = match (to, &partition.moving) {
+        let assignment = match (to, &partition.reassignment) {
             ([], None) => return Ok(None),
             ([], Some(moving)) => {
-                Assignment { places: moving.before.clone(), is_single: Some(moving.was_single) }
+                Assignment { places: moving.original.clone(), is_single: Some(moving.was_single) }
             }
             ([_, _], _) if view.size() >= REPLICAS_MAX => {
                 return Err(Error::new(

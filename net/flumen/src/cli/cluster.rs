@@ -47,7 +47,7 @@ Examples:
   flumen cluster move orders/3 --to 4,2,3
   flumen cluster move orders/3 --to 4:1,2,3
   flumen cluster move orders/3 --cancel")]
-    Move(MoveArgs),
+    Move(ReassignArgs),
     /// Turn on all that this release can do. From then on no node can go back to an earlier one.
     Finalize,
     /// Go on after most nodes, or most replicas of some partitions, are lost for good. Acked records may be lost with them.
@@ -96,7 +96,7 @@ pub(crate) struct OfNode {
 
 /// `flumen cluster move`
 #[derive(Args, Clone, Debug)]
-pub(crate) struct MoveArgs {
+pub(crate) struct ReassignArgs {
     /// The partition.
     #[arg(value_name = "TOPIC/PARTITION")]
     pub(crate) partition: TopicPartition,

@@ -3,7 +3,7 @@
 
 use super::ask::{Ask, newest, settings};
 use super::{cluster, recover};
-use crate::cli::cluster::{ClusterCommand, MoveArgs, Wait};
+use crate::cli::cluster::{ClusterCommand, ReassignArgs, Wait};
 use crate::exit::Exit;
 use crate::print::{self, Form, progress, units};
 use flumen_client::Servers;
@@ -44,14 +44,14 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         ClusterCommand::Drain(of) => (Order::Drain(of.node), of.wait),
         ClusterCommand::Undrain(of) => (Order::Undrain(of.node), of.wait),
         ClusterCommand::Remove { of, shrink } => (Order::Remove(of.node, *shrink), of.wait),
-        ClusterCommand::Move(args) => (move_of(args, servers)?, args.wait),
+        ClusterCommand::Move(args) => (reassignment_of(args, servers)?, args.wait),
         ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
     };
     let last = give(&mut Ask::connect(servers)?, &order, wait)?;
     if let ClusterCommand::Move(args) = command
         && is_done(&order, &last)
     {
-        check_arrived(args, servers)?;
+        check_reassigned(args, servers)?;
     }
     let ended = Ended {
         done: is_done(&order, &last),
@@ -67,7 +67,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
     Ok(Exit::Ok)
 }
 
-fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
+fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
     let (mut ask, name, number) = (Ask::connect(servers)?, &args.partition.topic, args.partition.partition);
     let raft_group = Ask::partition(&ask.topic(name)?, number)?.group;
     let has = nodes_of(args, &ask)?.len();
@@ -81,14 +81,14 @@ fn move_of(args: &MoveArgs, servers: &Servers) -> Result<Order> {
 }
 
 /// The nodes that shall have the partition.
-fn nodes_of(args: &MoveArgs, ask: &Ask) -> Result<BTreeSet<NodeId>> {
+fn nodes_of(args: &ReassignArgs, ask: &Ask) -> Result<BTreeSet<NodeId>> {
     let placed = newest(ask.server(), &ReplicasRequest { topic: args.partition.topic.clone() }, &settings())?;
     let placed = placed.partitions.get(args.partition.partition.0 as usize);
     Ok(placed.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
 }
 
 /// A move also ends when somebody else takes it back, or one of its nodes is emptied.
-fn check_arrived(args: &MoveArgs, servers: &Servers) -> Result<()> {
+fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     let began = Instant::now();
     // The node that is asked may be a moment behind the controller.
     while !args.cancel

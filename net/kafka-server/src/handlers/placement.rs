@@ -1,7 +1,7 @@
 //! Manual replica assignments of new partitions. They are validated first; then the controller creates the partitions where it
 //! would anyway, and the empty partitions are reassigned before the client gets its response.
 
-use super::moves::{PREFERRED, listed_count};
+use super::reassignments::{PREFERRED, listed_count};
 use crate::connection::Connection;
 use crate::setup::Setup;
 use flumen_engine::metadata::{MetadataView, Node, Partition, Topic};
@@ -78,7 +78,7 @@ pub(super) fn refuse_growth(
         return Some(MISCOUNTED);
     }
     // With replication factor 2 a client may name the listed replicas, or all three.
-    let counts = [listed_count(topic, &topic.partitions[0]), topic.partitions[0].wanted().len()];
+    let counts = [listed_count(topic, &topic.partitions[0]), topic.partitions[0].target_replicas().len()];
     let fits = |count| assignments.iter().all(|one| is_taken(&one.broker_ids, count, setup, view));
     (!counts.into_iter().any(fits)).then(|| misplaced(setup))
 }
@@ -113,8 +113,11 @@ impl<B: IoBackend> Connection<B> {
         let view = self.view();
         let differing = assignments.filter_map(|(number, brokers)| {
             let partition = super::partition(view.topic(topic)?, number).ok()?;
-            let is_there =
-                partition.wanted().iter().zip(brokers).all(|(has, named)| has.node.0 as i32 == named.0);
+            let is_there = partition
+                .target_replicas()
+                .iter()
+                .zip(brokers)
+                .all(|(has, named)| has.node.0 as i32 == named.0);
             // In a cluster of two only one node votes, and it leads whatever the order.
             let is_fixed = brokers.len() == 2 && view.size() == 2;
             (!is_there && !is_fixed).then_some((partition.raft_group, brokers))
@@ -141,7 +144,7 @@ impl<B: IoBackend> Connection<B> {
         let deadline = backend.now().plus(ARRIVAL_TIMEOUT);
         let is_pending = |view: &MetadataView, partition: &Partition| {
             let leader = self.router().place_of(view, partition.raft_group).map(|(node, _)| node);
-            let has_arrived = partition.moving.is_none() && leader == Some(partition.replicas[0].node);
+            let has_arrived = partition.reassignment.is_none() && leader == Some(partition.replicas[0].node);
             !has_arrived && !view.is_any_offline(&partition.places())
         };
         while backend.now() < deadline {
@@ -151,7 +154,8 @@ impl<B: IoBackend> Connection<B> {
             if pending.is_empty() {
                 return;
             }
-            self.elect(pending.into_iter().filter(|partition| partition.moving.is_none()), PREFERRED).await;
+            self.elect(pending.into_iter().filter(|partition| partition.reassignment.is_none()), PREFERRED)
+                .await;
             backend.sleep(POLL_EVERY).await;
         }
     }

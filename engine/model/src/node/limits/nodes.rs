@@ -11,4 +11,4 @@ pub const LISTENERS_MAX: usize = 16;
 /// The highest number of a node. None is given twice.
 pub const NODE_NUMBER_MAX: u32 = u16::MAX as u32;
 /// Replicas of a partition that moves: each new aim may add some, and none goes before an aim is reached.
-pub const MOVING_REPLICAS_MAX: usize = 32;
+pub const REASSIGNMENT_REPLICAS_MAX: usize = 32;

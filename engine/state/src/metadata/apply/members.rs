@@ -8,21 +8,21 @@ use flumen_model::{Code, Error, NodeId, Result};
 use std::sync::Arc;
 
 impl Metadata {
-    pub(super) fn check_moves(&self) -> Result<()> {
-        match self.tables.has_moves() {
+    pub(super) fn check_reassignments(&self) -> Result<()> {
+        match self.tables.has_reassignments() {
             true => Ok(()),
             false => Err(invalid("the cluster has not taken on moves yet: see `flumen cluster finalize`")),
         }
     }
 
     pub(super) fn reshape(&mut self, reshape: &Reshape) -> Result<Outcome> {
-        self.check_moves()?;
+        self.check_reassignments()?;
         match reshape {
             Reshape::Join(join) => self.join(join),
             Reshape::RemoveNode(node) => self.remove_node(*node),
             Reshape::SetVoters(voters) => self.set_voters(voters),
             Reshape::Assign(assignments) => self.assign(assignments),
-            Reshape::FinishMoves(done) => self.finish_moves(done),
+            Reshape::FinishReassignments(done) => self.finish_reassignments(done),
             Reshape::Discarded(replicas) => self.discarded(replicas),
             Reshape::SetReplication(topic, factor) => self.set_replication(*topic, *factor),
             Reshape::BeginAgain(places) => self.begin_again(places),

@@ -74,7 +74,7 @@ impl Metadata {
         }
         let node = Node { state, offline: old.offline || state == NodeState::Lost, ..old.clone() };
         if !node.stays() {
-            self.check_moves()?;
+            self.check_reassignments()?;
             if old.counts() && self.tables.size() == 1 {
                 return Err(invalid(format!("node {} is the last one: let another one join first", node.id)));
             }

@@ -2,7 +2,7 @@
 //! another replica: the lost ones are never asked again, and the new ones begin with what the others have. So it is with
 //! a single replica whose log is damaged.
 
-use super::moves::Giver;
+use super::reassignments::IdAllocator;
 use super::{Metadata, Outcome, ids_used_up, invalid};
 use crate::metadata::node::{Member, Node};
 use crate::metadata::topic::{FirstReplicas, Partition, Topic};
@@ -126,12 +126,12 @@ impl Metadata {
 }
 
 /// Puts a new replica in the place of the lost one, if that was wanted.
-fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut Giver) -> Result<()> {
+fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut IdAllocator) -> Result<()> {
     partition.retired.retain(|replica| replica.node != new.id);
     let wanted = partition.places();
     partition.replicas.retain(|replica| replica.node != new.id || wanted.contains(&replica.place()));
     let is_only = partition.replicas.len() == 1;
-    partition.moving.iter_mut().for_each(|moving| moving.ticket = giver.ticket);
+    partition.reassignment.iter_mut().for_each(|reassignment| reassignment.ticket = giver.ticket);
     let Some(replica) = partition.replicas.iter_mut().find(|replica| replica.node == new.id) else {
         return Ok(());
     };
@@ -146,5 +146,5 @@ fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut Giver) -
 pub(super) fn begin_again(partition: &mut Partition) {
     partition.born = FirstReplicas { lowest: partition.replicas[0].id, count: 1 };
     partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_OF_A_LIFE);
-    partition.moving = None;
+    partition.reassignment = None;
 }

@@ -5,7 +5,7 @@ use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_sound};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
 use crate::metadata::view::{Birth, Tables};
-use crate::metadata::{FEATURE_MOVES, Metadata};
+use crate::metadata::{FEATURE_REASSIGNMENTS, Metadata};
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
 use flumen_replication::ReplicaId;
@@ -35,11 +35,11 @@ impl Restoring {
         let said = |node: &Node| {
             node.addresses.as_ref().is_none_or(|told| is_sound(node.batch_bytes_max, &node.rack, told))
         };
-        let has_moves = head.features.get() & FEATURE_MOVES != 0;
+        let has_reassignments = head.features.get() & FEATURE_REASSIGNMENTS != 0;
         let is_deserted = !nodes.is_empty() && !nodes.iter().any(Node::stays);
         if nodes.len() > NODES_MAX
             || is_deserted
-            || !are_members(members, has_moves)
+            || !are_members(members, has_reassignments)
             || !nodes.iter().all(said)
         {
             return Err("its nodes cannot be");
@@ -115,7 +115,7 @@ impl Restoring {
                 return Err("a partition has a replica that was never given");
             }
             let places: Vec<_> = partition.stored().map(Replica::place).collect();
-            self.raft_group(partition.raft_group, &places, partition.wanted().len())?;
+            self.raft_group(partition.raft_group, &places, partition.target_replicas().len())?;
             self.state.loads.add(partition);
         }
         if self.tables.topics.last_key() >= Some(&topic.id) || self.tables.names.get(&topic.name).is_some() {
@@ -132,7 +132,7 @@ impl Restoring {
             self.raft_group(
                 replicas[0].raft_group,
                 &places,
-                if self.tables.has_moves() { 1 } else { places.len() },
+                if self.tables.has_reassignments() { 1 } else { places.len() },
             )?;
             places.into_iter().for_each(|(node, shard)| self.state.loads.hold(node, shard));
         }

@@ -63,18 +63,18 @@ pub(super) fn put_topic(out: &mut BytesMut, topic: &Topic, version: u16) {
             }
         }
         if version > 2 {
-            put_moves(out, partition);
+            put_reassignment(out, partition);
         }
     }
 }
 
-fn put_moves(out: &mut BytesMut, partition: &Partition) {
+fn put_reassignment(out: &mut BytesMut, partition: &Partition) {
     out.put_u8(partition.is_single.into());
-    out.put_u8(partition.moving.as_ref().map_or(0, |moving| moving.wanted as u8));
-    if let Some(moving) = &partition.moving {
-        out.put_u64_le(moving.ticket);
-        put_list(out, &moving.before, put_place);
-        out.put_u8(moving.was_single.into());
+    out.put_u8(partition.reassignment.as_ref().map_or(0, |reassignment| reassignment.target_len as u8));
+    if let Some(reassignment) = &partition.reassignment {
+        out.put_u64_le(reassignment.ticket);
+        put_list(out, &reassignment.original, put_place);
+        out.put_u8(reassignment.was_single.into());
     }
     put_list(out, &partition.retired, |out, replica| {
         out.put_u64_le(replica.id.0);
@@ -82,16 +82,16 @@ fn put_moves(out: &mut BytesMut, partition: &Partition) {
     });
 }
 
-fn read_move(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<Box<Move>>> {
+fn read_reassignment(reader: &mut Reader<'_>, replicas: usize) -> Result<Option<Box<Move>>> {
     Ok(match usize::from(reader.u8()?) {
         0 => None,
         wanted if wanted > replicas => {
             return Err(reader.malformed("a move wants replicas that are not there"));
         }
         wanted => Some(Box::new(Move {
-            wanted,
+            target_len: wanted,
             ticket: reader.u64()?,
-            before: reader.list(read_place)?,
+            original: reader.list(read_place)?,
             was_single: read_flag(reader)?,
         })),
     })
@@ -141,9 +141,9 @@ fn read_partition(
         Some(lowest) => FirstReplicas { lowest, count: shard_or_first },
         None => FirstReplicas { lowest: alone, count: 1 },
     };
-    let (is_single, moving, retired) = match version {
+    let (is_single, reassignment, retired) = match version {
         1 | 2 => (replication.is_single(), None, Vec::new()),
-        _ => (read_flag(reader)?, read_move(reader, replicas.len())?, reader.list(replica)?),
+        _ => (read_flag(reader)?, read_reassignment(reader, replicas.len())?, reader.list(replica)?),
     };
     Ok(Partition {
         number: PartitionNumber(number),
@@ -152,7 +152,7 @@ fn read_partition(
         born,
         leader_epoch_base: row.leader_epoch_base.get(),
         is_single,
-        moving,
+        reassignment,
         retired,
     })
 }

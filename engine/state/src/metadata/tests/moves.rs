@@ -25,7 +25,7 @@ fn set(node: u32, state: NodeState) -> Command {
 impl Group {
     fn with_moves(nodes: u32, shards: u16) -> Group {
         let mut raft_group = Group::cluster(nodes, shards);
-        raft_group.run(Command::FinalizeFeatures { features: FEATURE_MOVES });
+        raft_group.run(Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS });
         raft_group
     }
 
@@ -48,8 +48,10 @@ impl Group {
     /// What ends the moves that are under way now.
     fn finish(&self) -> Command {
         let view = self.machine.view();
-        Reshape::FinishMoves(
-            view.partitions().filter_map(|one| Some((one.raft_group, one.moving.as_ref()?.ticket))).collect(),
+        Reshape::FinishReassignments(
+            view.partitions()
+                .filter_map(|one| Some((one.raft_group, one.reassignment.as_ref()?.ticket)))
+                .collect(),
         )
         .into()
     }
@@ -58,7 +60,7 @@ impl Group {
 #[test]
 fn a_replica_that_leaves_is_retired_only_by_the_end_of_the_newest_aim() {
     let (mut raft_group, id) = Group::with_partition();
-    assert_eq!(raft_group.partition(id).moving, None, "another leader is no move");
+    assert_eq!(raft_group.partition(id).reassignment, None, "another leader is no move");
     raft_group.run(assign(id, &[4, 2, 3]).into());
     let late = raft_group.finish();
     raft_group.run(assign(id, &[5, 1, 3]).into());
@@ -144,7 +146,7 @@ fn the_bytes_of_moves_never_change() {
         join(6, 300, 2),
         Reshape::SetVoters(vec![NodeId(2)]),
         assign(id, &[4]),
-        Reshape::FinishMoves(vec![(id, 7)]),
+        Reshape::FinishReassignments(vec![(id, 7)]),
         Reshape::BeginAgain(vec![(id, (NodeId(2), ShardId(0)))]),
         Reshape::Discarded(vec![(id, ReplicaId(19))]),
         Reshape::SetReplication(topic, ReplicationFactor::Asked(3)),

@@ -7,20 +7,20 @@ use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::reshape::Assignment;
 use crate::metadata::topic::{Move, Partition, Place, Replica, Replicas, Topic};
 use crate::metadata::view::MetadataView;
-use flumen_model::node::limits::{MOVING_REPLICAS_MAX, REPLICAS_MAX};
+use flumen_model::node::limits::{REASSIGNMENT_REPLICAS_MAX, REPLICAS_MAX};
 use flumen_model::{Code, Error, RaftGroupId, Result, TopicId};
 use flumen_replication::ReplicaId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What a change of partitions may give out.
-pub(super) struct Giver {
+pub(super) struct IdAllocator {
     next_replica: u64,
     /// Names the aims that it sets.
     pub(super) ticket: u64,
 }
 
-impl Giver {
+impl IdAllocator {
     pub(super) fn replica(&mut self, (node, shard): Place) -> Result<Replica> {
         let id = ReplicaId(self.next_replica);
         self.next_replica = id.0.checked_add(1).ok_or_else(ids_used_up)?;
@@ -64,7 +64,7 @@ impl MetadataView {
             }
         }
         let new = places.iter().filter(|place| partition.at(**place).is_none()).count();
-        if partition.replicas.len() + new > MOVING_REPLICAS_MAX {
+        if partition.replicas.len() + new > REASSIGNMENT_REPLICAS_MAX {
             return refused(
                 "the partition has changed its aim too often: let it arrive, or cancel its move".to_owned(),
             );
@@ -78,10 +78,10 @@ impl Metadata {
     pub(super) fn edit<T>(
         &mut self,
         changes: &[(RaftGroupId, T)],
-        change: impl Fn(&mut Partition, &T, &mut Giver) -> Result<()>,
+        change: impl Fn(&mut Partition, &T, &mut IdAllocator) -> Result<()>,
     ) -> Result<Outcome> {
         let view = self.view();
-        let mut giver = Giver { next_replica: self.next_replica, ticket: view.version() + 1 };
+        let mut giver = IdAllocator { next_replica: self.next_replica, ticket: view.version() + 1 };
         let mut topics: BTreeMap<TopicId, (&Topic, Topic)> = BTreeMap::new();
         for (raft_group, how) in changes {
             let Some((old, partition)) = view.partition(*raft_group) else { continue };
@@ -108,16 +108,18 @@ impl Metadata {
         let view = self.view();
         self.edit(assignments, |partition, Assignment { places, is_single }, giver| {
             view.check_places(partition, places)?;
-            aim(partition, places, giver)?;
+            set_target(partition, places, giver)?;
             partition.is_single = is_single.unwrap_or(partition.is_single);
             Ok(())
         })
     }
 
-    pub(super) fn finish_moves(&mut self, done: &[(RaftGroupId, u64)]) -> Result<Outcome> {
+    pub(super) fn finish_reassignments(&mut self, done: &[(RaftGroupId, u64)]) -> Result<Outcome> {
         self.edit(done, |partition, ticket, _| {
-            if let Some(moving) = partition.moving.take_if(|moving| moving.ticket == *ticket) {
-                partition.retired.extend(partition.replicas.drain(moving.wanted..));
+            if let Some(reassignment) =
+                partition.reassignment.take_if(|reassignment| reassignment.ticket == *ticket)
+            {
+                partition.retired.extend(partition.replicas.drain(reassignment.target_len..));
             }
             Ok(())
         })
@@ -151,7 +153,7 @@ impl Metadata {
 }
 
 /// Has a partition want its replicas there. Another order of the same voters is no move: only another one shall lead.
-fn aim(partition: &mut Partition, places: &[Place], giver: &mut Giver) -> Result<()> {
+fn set_target(partition: &mut Partition, places: &[Place], giver: &mut IdAllocator) -> Result<()> {
     let old = partition.places();
     let is_same = old.len() == places.len()
         && places.iter().all(|place| old.contains(place))
@@ -165,12 +167,16 @@ fn aim(partition: &mut Partition, places: &[Place], giver: &mut Giver) -> Result
     // A new replica makes way for itself.
     partition.retired.retain(is_elsewhere);
     if !is_same {
-        let (before, was_single) = partition
-            .moving
-            .take()
-            .map_or((old, partition.is_single), |moving| (moving.before, moving.was_single));
-        partition.moving =
-            Some(Box::new(Move { ticket: giver.ticket, wanted: places.len(), before, was_single }));
+        let (before, was_single) =
+            partition.reassignment.take().map_or((old, partition.is_single), |reassignment| {
+                (reassignment.original, reassignment.was_single)
+            });
+        partition.reassignment = Some(Box::new(Move {
+            ticket: giver.ticket,
+            target_len: places.len(),
+            original: before,
+            was_single,
+        }));
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ const NOT_PREFERRED: Refusal =
 const NOT_UNCLEAN: Refusal =
     (83, "most replicas are away: start them, or give them up with `flumen cluster recover`");
 const NOT_NEEDED: Refusal = (84, "the partition has the leader that is asked for");
-const NOT_MOVING: Refusal = (85, "the partition is not moving");
+const NO_REASSIGNMENT: Refusal = (85, "the partition is not moving");
 const NO_BROKERS: Refusal = (codes::INVALID_REPLICA_ASSIGNMENT, "name one to three brokers of the cluster");
 const ALONE: Refusal =
     (codes::INVALID_REPLICA_ASSIGNMENT, "this node is alone: start it with --peer, and others with --join");
@@ -59,7 +59,7 @@ fn find<'a>(view: &'a MetadataView, topic: &TopicName, number: i32) -> Checked<&
 
 /// The number of replicas that Kafka's clients see of a partition that is not moving.
 pub(super) fn listed_count(topic: &Topic, partition: &Partition) -> usize {
-    partition.wanted().len().min(if topic.replication == TWO { 2 } else { REPLICAS_MAX })
+    partition.target_replicas().len().min(if topic.replication == TWO { 2 } else { REPLICAS_MAX })
 }
 
 /// The nodes for a partition that a client assigns to some brokers. Two get a third where there is one, since two voters stop when
@@ -70,7 +70,7 @@ fn targets(view: &MetadataView, raft_group: RaftGroupId, brokers: &[BrokerId]) -
         let rank = |node: &&Node| {
             let is_in_one_rack =
                 nodes.iter().all(|id| view.node(*id).is_some_and(|named| named.shares_rack(node)));
-            let copy = partition.wanted().iter().position(|replica| replica.node == node.id);
+            let copy = partition.target_replicas().iter().position(|replica| replica.node == node.id);
             let turn = (raft_group.0 + u64::from(node.id.0)) % view.nodes().len() as u64;
             (node.offline, node.state == NodeState::Draining, is_in_one_rack, Reverse(copy), turn)
         };
@@ -110,7 +110,7 @@ impl<B: IoBackend> Connection<B> {
             .with_allow_replication_factor_change(may_resize)
             .with_error_message(None);
         // Of two entries for one partition the later counts.
-        let (mut wishes, mut answered_at) = (BTreeMap::new(), Vec::new());
+        let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
         for topic in &request.topics {
             let mut answers = Vec::with_capacity(topic.partitions.len());
             for asked in &topic.partitions {
@@ -118,10 +118,12 @@ impl<B: IoBackend> Connection<B> {
                     .with_partition_index(asked.partition_index)
                     .with_error_message(None);
                 let found = find(&view, &topic.name, asked.partition_index);
-                match found.and_then(|one| self.wish(&view, one, asked.replicas.as_deref(), may_resize)) {
+                match found
+                    .and_then(|one| self.plan_reassignment(&view, one, asked.replicas.as_deref(), may_resize))
+                {
                     Ok(Some((raft_group, brokers))) => {
-                        wishes.insert(raft_group, brokers);
-                        answered_at.push((raft_group, response.responses.len(), answers.len()));
+                        planned.insert(raft_group, brokers);
+                        response_indexes.push((raft_group, response.responses.len(), answers.len()));
                     }
                     Ok(None) => {}
                     Err((code, why)) => {
@@ -136,16 +138,16 @@ impl<B: IoBackend> Connection<B> {
                 ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(answers),
             );
         }
-        if wishes.is_empty() {
+        if planned.is_empty() {
             return response;
         }
-        let done = self.reassign(&view, &wishes).await;
+        let done = self.reassign(&view, &planned).await;
         (response.error_code, response.error_message) = outcome(Api::AlterPartitionReassignments, &done);
         if done.as_ref().is_err_and(|error| matches!(error.kind(), Kind::Retry | Kind::NotLeader)) {
             return response.with_error_code(NOT_CONTROLLER);
         }
         let done = done.unwrap_or_default();
-        for (raft_group, topic, part) in answered_at {
+        for (raft_group, topic, part) in response_indexes {
             let (Some(result), answer) =
                 (done.get(&raft_group), &mut response.responses[topic].partitions[part])
             else {
@@ -163,12 +165,12 @@ impl<B: IoBackend> Connection<B> {
     pub(super) async fn reassign(
         &self,
         view: &MetadataView,
-        wishes: &BTreeMap<RaftGroupId, &[BrokerId]>,
+        planned: &BTreeMap<RaftGroupId, &[BrokerId]>,
     ) -> Result<BTreeMap<RaftGroupId, Result<()>>> {
-        let moves =
-            wishes.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
-        let results = self.router().ask_controller(Reassign(moves.collect())).await?;
-        let started = wishes
+        let reassignments =
+            planned.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
+        let results = self.router().ask_controller(Reassign(reassignments.collect())).await?;
+        let started = planned
             .iter()
             .zip(&results)
             .filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
@@ -178,11 +180,11 @@ impl<B: IoBackend> Connection<B> {
         }
         // A client that lists reassignments next must not take them for done.
         self.router().catch_up(self.shard()).await;
-        Ok(wishes.keys().copied().zip(results).collect())
+        Ok(planned.keys().copied().zip(results).collect())
     }
 
     /// What the controller is asked for a partition, if anything.
-    fn wish<'a>(
+    fn plan_reassignment<'a>(
         &self,
         view: &MetadataView,
         partition: &Partition,
@@ -191,7 +193,7 @@ impl<B: IoBackend> Connection<B> {
     ) -> Checked<Option<(RaftGroupId, &'a [BrokerId])>> {
         let listed = view.partition(partition.raft_group).map(|(topic, _)| listed_count(topic, partition));
         let to = match to {
-            None if partition.moving.is_none() => return Err(NOT_MOVING),
+            None if partition.reassignment.is_none() => return Err(NO_REASSIGNMENT),
             None => &[],
             Some(to) if to.is_empty() || to.iter().any(|broker| broker.0 < 0) => return Err(NO_BROKERS),
             Some(to) if !may_resize && Some(to.len()) != listed => return Err(OTHER_FACTOR),
@@ -218,7 +220,7 @@ impl<B: IoBackend> Connection<B> {
         });
         let ongoing = |partition: &Partition| {
             let moving = partition
-                .moving
+                .reassignment
                 .as_ref()
                 .filter(|_| asked.as_ref().is_none_or(|asked| asked.contains(&partition.raft_group)))?;
             let all = brokers.placed(partition).replicas;
@@ -231,7 +233,7 @@ impl<B: IoBackend> Connection<B> {
             };
             let ongoing = OngoingPartitionReassignment::default()
                 .with_partition_index(partition.number.0 as i32)
-                .with_adding_replicas(without(&all[..moving.wanted], &moving.before))
+                .with_adding_replicas(without(&all[..moving.target_len], &moving.original))
                 .with_removing_replicas(without(&all, &partition.places()));
             Some(ongoing.with_replicas(all))
         };
@@ -249,7 +251,7 @@ impl<B: IoBackend> Connection<B> {
         request: ElectLeadersRequest,
         header: Header,
     ) -> Result<Vec<Bytes>> {
-        let (view, is_of_all) = (self.view(), request.topic_partitions.is_none());
+        let (view, is_for_all) = (self.view(), request.topic_partitions.is_none());
         let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
         let asked: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
             None => view.topics().map(|topic| whole(topic)).collect(),
@@ -274,7 +276,7 @@ impl<B: IoBackend> Connection<B> {
                     .with_error_code(refusal.map_or(codes::NONE, |(code, _)| code))
                     .with_error_message(refusal.map(|(_, why)| StrBytes::from_static_str(why)));
                 // Whoever asks for all hears of those that needed it.
-                if !is_of_all || refusal != Some(NOT_NEEDED) {
+                if !is_for_all || refusal != Some(NOT_NEEDED) {
                     self.push(&mut results, result).await;
                 }
             }
