@@ -39,8 +39,8 @@ pub(super) fn ask<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Re
     }
 }
 
-pub(super) fn order(nodes: &[SocketAddr], order: Order) -> Result<Progress> {
-    Ok(ask(nodes, &OrderRequest { order })?.progress)
+pub(super) fn admin_operation(nodes: &[SocketAddr], admin_operation: Order) -> Result<Progress> {
+    Ok(ask(nodes, &OrderRequest { order: admin_operation })?.progress)
 }
 
 impl Conductor {
@@ -48,8 +48,8 @@ impl Conductor {
         self.fleet.running().into_iter().map(|machine| self.scene.natives[machine]).collect()
     }
 
-    pub(super) fn order(&self, given: Order) -> Result<Progress> {
-        order(&self.natives(), given)
+    pub(super) fn admin_operation(&self, given: Order) -> Result<Progress> {
+        admin_operation(&self.natives(), given)
     }
 
     /// The number that a machine has now.
@@ -94,10 +94,11 @@ impl Conductor {
     }
 
     /// Waits until nothing moves, and a node has nothing any more.
-    fn wait_until_still(&mut self, empty: Option<NodeId>) -> Result<()> {
+    fn wait_until_balanced(&mut self, empty: Option<NodeId>) -> Result<()> {
         self.wait_while(|this| {
             std::thread::sleep(AGAIN);
-            let said = this.replicas().and_then(|replicas| Ok((replicas, this.order(Order::Look)?)));
+            let said =
+                this.replicas().and_then(|replicas| Ok((replicas, this.admin_operation(Order::Look)?)));
             let is_still = said.as_ref().is_ok_and(|(replicas, progress)| {
                 let is_left =
                     replicas.iter().flat_map(|one| &one.wanted).any(|(node, _)| Some(*node) == empty);
@@ -132,7 +133,7 @@ impl Conductor {
         };
         self.fleet.renew(machine)?;
         self.start(&[machine])?;
-        self.wait_until_still(None)?;
+        self.wait_until_balanced(None)?;
         Ok(format!(
             "machine {} joined as node {}, beside {}",
             machine + 1,
@@ -144,9 +145,9 @@ impl Conductor {
     pub(super) fn leave(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
         self.scene.tell(format!("node {node} on machine {} is removed", machine + 1));
-        self.order(Order::Remove(node, false))?;
+        self.admin_operation(Order::Remove(node, false))?;
         self.fleet.wait_refusing(machine, "was removed")?;
-        self.wait_until_still(Some(node))?;
+        self.wait_until_balanced(Some(node))?;
         Ok(format!("node {node} was emptied and left"))
     }
 
@@ -154,21 +155,21 @@ impl Conductor {
         let (machine, node) = self.spare()?;
         self.scene.tell(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
         self.fleet.kill(machine)?;
-        self.wait_until_still(Some(node))?;
-        self.order(Order::Remove(node, false))?;
-        self.wait_until_still(Some(node))?;
+        self.wait_until_balanced(Some(node))?;
+        self.admin_operation(Order::Remove(node, false))?;
+        self.wait_until_balanced(Some(node))?;
         Ok(format!("kill -9 of node {node} for good: its replicas were made anew"))
     }
 
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
         let ((_, node), killed) = (self.spare()?, self.any_machine());
         self.scene.tell(format!("node {node} is drained"));
-        self.order(Order::Drain(node))?;
+        self.admin_operation(Order::Drain(node))?;
         self.wait(down / 2)?;
         let meanwhile = self.kill(&[killed], down, &format!("node {}", self.number(killed)?))?;
-        self.wait_until_still(Some(node))?;
-        self.order(Order::Undrain(node))?;
-        self.wait_until_still(None)?;
+        self.wait_until_balanced(Some(node))?;
+        self.admin_operation(Order::Undrain(node))?;
+        self.wait_until_balanced(None)?;
         Ok(format!("node {node} was drained and got its share back; meanwhile {meanwhile}"))
     }
 }

@@ -70,13 +70,13 @@ impl Conductor {
     pub(super) fn finalize(&mut self) -> Result<String> {
         (1..NODES).try_for_each(|node| self.change(node, Release::Today))?;
         self.change(0, Release::Earlier)?;
-        let is_held = match super::growth::order(&self.fleet.natives()[1..], Order::Finalize) {
+        let is_held = match super::growth::admin_operation(&self.fleet.natives()[1..], Order::Finalize) {
             Err(error) if error.code == Code::Unsupported => true,
             done => done.map(|_| false)?,
         };
         if is_held {
             self.change(0, Release::Today)?;
-            self.order(Order::Finalize)?;
+            self.admin_operation(Order::Finalize)?;
             self.wait_until_all_is_well()?;
             self.wait(Duration::from_secs(1))?;
         }

@@ -170,8 +170,8 @@ impl Trio {
             let placed = growth::ask(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
             let free = (1..).map(NodeId).find(|node| placed.iter().all(|(has, _)| has != node));
             let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
-            growth::order(&nodes, Order::Move(raft_group, to.collect()))?;
-            let left = || Ok(growth::order(&nodes, Order::Look)?.bytes_left);
+            growth::admin_operation(&nodes, Order::Move(raft_group, to.collect()))?;
+            let left = || Ok(growth::admin_operation(&nodes, Order::Look)?.bytes_left);
             // The controller counts a few times a second: a figure is fresh when it has just changed.
             let fresh = || {
                 let old = left()?;
@@ -179,9 +179,9 @@ impl Trio {
                 Ok((left()?, Instant::now()))
             };
             let ((before, began), sample, (after, ended)) = (fresh()?, part.run(length)?, fresh()?);
-            growth::order(&nodes, Order::Move(raft_group, Vec::new()))?;
+            growth::admin_operation(&nodes, Order::Move(raft_group, Vec::new()))?;
             wait_until("the move is taken back", || {
-                Ok(growth::order(&nodes, Order::Look)?.moving.is_empty())
+                Ok(growth::admin_operation(&nodes, Order::Look)?.moving.is_empty())
             })?;
             std::thread::sleep(DELETED_WITHIN);
             match (after, counts_moved) {

@@ -320,7 +320,7 @@ requests! {
     // Of shard 0 of any node.
     ExchangeDefaults(DefaultsRequest) -> DefaultsResponse, by exchange_defaults;
     // Of the controller.
-    Order(Order) -> Progress, by order;
+    Order(Order) -> Progress, by admin_operation;
     Reassign(Reassign) -> Vec<Result<()>>, by reassign;
     NoteReader(NoteReader) -> u64, by note_reader;
     CreateTopic(CreateTopic) -> (), by create_topic;

@@ -2,6 +2,7 @@
 //! which they were handed in, and wait here when the journal has no room; reads wait for records without holding up
 //! anybody. It decides nothing that the shard decides.
 
+mod admin_operations;
 mod ahead;
 mod append;
 mod dead_letters;
@@ -9,7 +10,6 @@ mod defaults;
 mod fetch;
 mod gaps;
 mod inquiries;
-mod orders;
 mod queue;
 pub(crate) mod readers;
 mod share;

@@ -1,6 +1,7 @@
 //! The verbs: each turns what was asked into calls of the client or the node, and the answer into text or JSON. None
 //! decides anything about records.
 
+mod admin_operations;
 pub(crate) mod ask;
 mod backup;
 mod bench;
@@ -11,7 +12,6 @@ mod consume;
 pub(crate) mod format;
 mod group;
 pub(crate) mod lines;
-mod orders;
 mod produce;
 mod queue;
 mod recover;
@@ -41,7 +41,7 @@ fn answer(cli: &Cli) -> Result<Exit> {
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,
         Command::Status => status::run(&servers()?, form)?,
-        Command::Cluster(command) => return orders::run(command, &servers()?, form),
+        Command::Cluster(command) => return admin_operations::run(command, &servers()?, form),
         Command::Produce(args) => return produce::run(args, &servers()?, form),
         Command::Consume(args) => return consume::run(args, &servers()?, form),
         Command::Check(args) => return check::check(args, form),

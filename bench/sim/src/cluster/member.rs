@@ -224,7 +224,7 @@ impl Member {
         let now = self.now();
         self.scene.count("assignments", 1);
         if self.scene.plan.with_the_members {
-            self.scene.note_order();
+            self.scene.mark_sync_point();
         }
         self.scene.whisper(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
         let session = (SESSION - HEARD_BY_NOBODY).as_nanos() as u64;

@@ -78,7 +78,7 @@ impl Operator {
                 (_, None) => self.create(which).await,
                 (2..=3, Some(key)) => self.delete(which, key).await,
                 (4, Some(_)) => self.alter(which).await,
-                (_, Some(key)) => self.fill(key).await,
+                (_, Some(key)) => self.write_records(key).await,
             }
             // An order that was given up may still be on its way, and be carried out late.
             let was_held_up = self.scene.backend.now().since(began) >= ANSWERS_WITHIN;
@@ -98,9 +98,9 @@ impl Operator {
         }
     }
 
-    fn note_order(&self) {
+    fn mark_sync_point(&self) {
         if !self.scene.plan.with_first_records {
-            self.scene.note_order();
+            self.scene.mark_sync_point();
         }
     }
 
@@ -145,7 +145,7 @@ impl Operator {
             .with_name(topic_name(name))
             .with_num_partitions(partitions as i32)
             .with_replication_factor(-1);
-        self.note_order();
+        self.mark_sync_point();
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |answer: CreateTopicsResponse| Some(answer.topics.first()?.error_code);
         // An earlier try may have made it, and a node may know older metadata: it is there when all say so.
@@ -170,8 +170,8 @@ impl Operator {
         self.scene.book.oracle.borrow_mut().topics.made(key);
         self.topics[which] = Some(key);
         if self.scene.plan.with_first_records {
-            self.fill(key).await;
-            self.scene.note_order();
+            self.write_records(key).await;
+            self.scene.mark_sync_point();
             // It is still there when its records are looked for.
             self.stays[which] = true;
         }
@@ -181,7 +181,7 @@ impl Operator {
         let name = NAMES[which];
         self.scene.book.oracle.borrow_mut().topics.delete_asked(key);
         let topic = DeleteTopicState::default().with_name(Some(topic_name(name)));
-        self.note_order();
+        self.mark_sync_point();
         let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
         let code_of = |answer: DeleteTopicsResponse| Some(answer.responses.first()?.error_code);
         let Some((code, is_first)) = self.insist(Api::DeleteTopics, &request, code_of).await else { return };
@@ -218,7 +218,7 @@ impl Operator {
     }
 
     /// Writes something, so that the topic has files and its next life something not to show.
-    async fn fill(&mut self, topic: TopicKey) {
+    async fn write_records(&mut self, topic: TopicKey) {
         let partitions = self.scene.book.oracle.borrow().topics.run(topic).wish.partitions;
         let key = PartKey { topic, number: self.chance.below(partitions.into()) as u32 };
         let mut guide = Guide::new(&self.scene, "filler", key);
@@ -255,7 +255,7 @@ impl Operator {
             }
             self.progress.acked_at.set(now);
             // Now the topic has something to lose.
-            self.note_order();
+            self.mark_sync_point();
             return self.scene.count("records acked in topics that come and go", ids.len() as u64);
         }
     }

@@ -34,7 +34,7 @@ const POLLS_MAX: u64 = 100_000_000;
 /// All work undisturbed for so long before anything happens.
 const WORKS_FOR: Duration = Duration::from_millis(300);
 /// An operator asks for something within this time, and a member is told something.
-const ORDERS_WITHIN: Duration = Duration::from_secs(1);
+const SYNC_POINT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before the end of a trouble.
 const LOOKS_BEFORE: Duration = Duration::from_millis(100);
 /// Lines of a story that are the machines' own, for whoever wants to hear everything.
@@ -193,9 +193,10 @@ async fn conduct(scene: &Rc<Scene>) {
             return;
         }
         if scene.plan.with_the_operator || scene.plan.with_the_members {
-            let known = scene.orders();
-            let within = if scene.plan.with_first_records { 10 * ORDERS_WITHIN } else { ORDERS_WITHIN };
-            scene.cluster.until(within, || scene.orders() > known).await;
+            let known = scene.sync_points();
+            let within =
+                if scene.plan.with_first_records { 10 * SYNC_POINT_TIMEOUT } else { SYNC_POINT_TIMEOUT };
+            scene.cluster.until(within, || scene.sync_points() > known).await;
         }
         match scene.plan.is_one_by_one {
             true => serves_on(scene, &steady, trouble).await,

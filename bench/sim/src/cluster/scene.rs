@@ -85,7 +85,7 @@ pub(super) struct Scene {
     /// Who coordinates the groups, as clients are told.
     coordinator: Cell<usize>,
     /// What troubles wait for: what an operator has asked for so far, or members were told.
-    orders: Cell<u64>,
+    sync_points: Cell<u64>,
     /// The nodes are as near to each other as they can be.
     is_near: Cell<bool>,
     /// Since when the topic has three voters; before, an ack may mean one disk.
@@ -118,7 +118,7 @@ impl Scene {
             leader: Cell::new(0),
             queue_leader: Cell::new(0),
             coordinator: Cell::new(0),
-            orders: Cell::new(0),
+            sync_points: Cell::new(0),
             is_near: Cell::new(false),
             is_over: Cell::new(false),
             began_at,
@@ -203,12 +203,12 @@ impl Scene {
     }
 
     /// An operator asks for something now, or a member was told its share.
-    pub(super) fn note_order(&self) {
-        self.orders.set(self.orders.get() + 1);
+    pub(super) fn mark_sync_point(&self) {
+        self.sync_points.set(self.sync_points.get() + 1);
     }
 
-    pub(super) fn orders(&self) -> u64 {
-        self.orders.get()
+    pub(super) fn sync_points(&self) -> u64 {
+        self.sync_points.get()
     }
 
     /// What lies between two nodes when nothing is wrong there.

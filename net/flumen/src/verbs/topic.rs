@@ -1,7 +1,7 @@
 //! `flumen topic …`: making, showing, changing, trimming and deleting topics.
 
+use super::admin_operations;
 use super::ask::{self, Ask};
-use super::orders;
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
 use crate::print::table::{Side, Table};
@@ -206,7 +206,7 @@ fn alter(ask: &mut Ask, args: &AlterTopic, form: Form) -> Result<()> {
         )?;
     }
     if let Some(replicas) = args.replicas {
-        orders::give(ask, &Order::Replicate(args.name.clone(), replicas), args.wait)?;
+        admin_operations::submit_and_wait(ask, &Order::Replicate(args.name.clone(), replicas), args.wait)?;
     }
     form.answer(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
     Ok(())

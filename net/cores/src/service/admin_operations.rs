@@ -16,34 +16,34 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often it is looked whether the steward has seen an order.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// So many times.
-const LOOKS: usize = 500;
+const PROGRESS_POLLS_MAX: usize = 500;
 
 impl<B: IoBackend> ShardService<B> {
-    pub(crate) async fn survey(self: Rc<Self>, asked: Survey) -> Result<Vec<Holding>> {
-        self.shard.survey(asked).await
+    pub(crate) async fn survey(self: Rc<Self>, request: Survey) -> Result<Vec<Holding>> {
+        self.shard.survey(request).await
     }
 
-    pub(crate) async fn elect(self: Rc<Self>, asked: Elect) -> Result<Vec<Result<()>>> {
-        Ok(self.shard.elect(&asked.0).await)
+    pub(crate) async fn elect(self: Rc<Self>, request: Elect) -> Result<Vec<Result<()>>> {
+        Ok(self.shard.elect(&request.0).await)
     }
 
-    pub(crate) async fn seize(self: Rc<Self>, asked: Seize) -> Result<()> {
-        self.shard.seize(asked.0).await
+    pub(crate) async fn seize(self: Rc<Self>, request: Seize) -> Result<()> {
+        self.shard.seize(request.0).await
     }
 
-    pub(crate) async fn order(self: Rc<Self>, order: Order) -> Result<Progress> {
-        let view = self.newest()?;
+    pub(crate) async fn admin_operation(self: Rc<Self>, operation: Order) -> Result<Progress> {
+        let view = self.latest_metadata()?;
         if !view.is_cluster() {
             return Err(invalid(
                 "this node is alone: start it with --peer, and others with --join".to_owned(),
             ));
         }
-        if order != Order::Look {
-            tracing::info!(?order, "the cluster has an order");
+        if operation != Order::Look {
+            tracing::info!(order = ?operation, "the cluster has an order");
         }
-        match order {
+        match operation {
             Order::Finalize => self.shard.finalize_all().await?,
             Order::Move(raft_group, to) => self
                 .clone()
@@ -51,8 +51,8 @@ impl<B: IoBackend> ShardService<B> {
                 .await?
                 .into_iter()
                 .collect::<Result<()>>()?,
-            order => {
-                for command in self.commands(&view, order)? {
+            operation => {
+                for command in self.commands(&view, operation)? {
                     self.reshape(&command).await?;
                 }
             }
@@ -75,14 +75,14 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.command(command).await.map(drop)
     }
 
-    fn newest(&self) -> Result<MetadataView> {
+    fn latest_metadata(&self) -> Result<MetadataView> {
         self.shard.control_or_refuse()?.metadata.read(Metadata::view)
     }
 
-    fn commands(&self, view: &MetadataView, order: Order) -> Result<Vec<Command>> {
+    fn commands(&self, view: &MetadataView, operation: Order) -> Result<Vec<Command>> {
         let set = |node, state| Command::SetNodeState { node, state };
         let state = |node| view.node(node).map(|node| node.state);
-        Ok(match order {
+        Ok(match operation {
             Order::Look | Order::Finalize | Order::Move(..) => Vec::new(),
             Order::Balance if view.balance_ticket().is_some() => Vec::new(),
             Order::Balance => vec![Reshape::Balance.into()],
@@ -120,16 +120,16 @@ impl<B: IoBackend> ShardService<B> {
 
     /// How far things are, once the steward has seen all that is committed now.
     async fn progress(&self) -> Result<Progress> {
-        let (view, router) = (self.newest()?, self.router()?);
+        let (view, router) = (self.latest_metadata()?, self.router()?);
         if !view.has_reassignments() {
             return Ok(Progress::default());
         }
-        for _ in 0..LOOKS {
-            let view_now = self.newest()?;
+        for _ in 0..PROGRESS_POLLS_MAX {
+            let view_now = self.latest_metadata()?;
             if let Some((_, progress)) =
                 self.progress.borrow().as_ref().filter(|(seen, _)| *seen >= view.version())
             {
-                let is_astray = |partition: &&Partition| {
+                let is_not_preferred = |partition: &&Partition| {
                     let (first, leader) = (
                         partition.replicas[0],
                         router.leaders().of(partition.raft_group).and_then(|known| known.leader),
@@ -138,23 +138,23 @@ impl<B: IoBackend> ShardService<B> {
                         && view_now.node(first.node).is_some_and(|node| !node.offline)
                 };
                 return Ok(Progress {
-                    leaders_astray: view_now.partitions().filter(is_astray).count() as u32,
+                    leaders_astray: view_now.partitions().filter(is_not_preferred).count() as u32,
                     ..progress.clone()
                 });
             }
-            self.shard.backend().sleep(LOOK_EVERY).await;
+            self.shard.backend().sleep(PROGRESS_POLL_INTERVAL).await;
         }
         Err(Error::new(Code::Timeout, "the controller is still making its plan: ask again"))
     }
 
-    pub(crate) async fn reassign(self: Rc<Self>, Reassign(asked): Reassign) -> Result<Vec<Result<()>>> {
-        let mut results = Vec::with_capacity(asked.len());
-        for some in asked.chunks(PARTITIONS_PER_COMMAND) {
+    pub(crate) async fn reassign(self: Rc<Self>, Reassign(request): Reassign) -> Result<Vec<Result<()>>> {
+        let mut results = Vec::with_capacity(request.len());
+        for some in request.chunks(PARTITIONS_PER_COMMAND) {
             let mut assignments = Vec::new();
             self.shard.control_or_refuse()?.metadata.read(|metadata| {
-                let mut placer = Placer {
+                let mut placer = ReplicaPlacer {
                     metadata,
-                    given: BTreeMap::new(),
+                    assigned: BTreeMap::new(),
                     per_shard_max: self.shard.limits().partitions_per_shard_max,
                 };
                 for (raft_group, to) in some {
@@ -174,13 +174,13 @@ impl<B: IoBackend> ShardService<B> {
 }
 
 /// Finds shards for replicas of which only the node is named.
-struct Placer<'a> {
+struct ReplicaPlacer<'a> {
     metadata: &'a Metadata,
-    given: BTreeMap<Place, u32>,
+    assigned: BTreeMap<Place, u32>,
     per_shard_max: usize,
 }
 
-impl Placer<'_> {
+impl ReplicaPlacer<'_> {
     /// None where all is as it is asked for.
     fn assign(&mut self, raft_group: RaftGroupId, to: &[Target]) -> Result<Option<Assignment>> {
         let view = self.metadata.view();
@@ -221,7 +221,7 @@ impl Placer<'_> {
 
     fn place(&mut self, view: &MetadataView, partition: &Partition, (node, shard): Target) -> Result<Place> {
         let held = |shard: &ShardId| {
-            self.metadata.held_by(node, *shard) + self.given.get(&(node, *shard)).copied().unwrap_or(0)
+            self.metadata.held_by(node, *shard) + self.assigned.get(&(node, *shard)).copied().unwrap_or(0)
         };
         let emptiest = || (0..view.node(node)?.shards).map(ShardId).min_by_key(held);
         let shard =
@@ -230,16 +230,16 @@ impl Placer<'_> {
             if held(&shard) as usize >= self.per_shard_max {
                 return Err(full(node, self.per_shard_max));
             }
-            *self.given.entry((node, shard)).or_default() += 1;
+            *self.assigned.entry((node, shard)).or_default() += 1;
         }
         Ok((node, shard))
     }
 }
 
-fn full(node: NodeId, most: usize) -> Error {
+fn full(node: NodeId, limit: usize) -> Error {
     Error::new(
         Code::LimitReached,
-        format!("node {node} has the {most} partitions there that a shard may hold: name another one"),
+        format!("node {node} has the {limit} partitions there that a shard may hold: name another one"),
     )
 }
 

@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// Where there is no terminal for a bar, a line is written so often.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// So long no node may answer; and so long leaders may stay where they are when all else is done.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How far the cluster was when the verb ended.
 #[derive(Serialize)]
-struct Ended {
+struct OperationResult {
     done: bool,
     partitions_left: u64,
     bytes_left: u64,
@@ -32,7 +32,7 @@ struct Ended {
 
 /// `flumen cluster …`
 pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Result<Exit> {
-    let (order, wait) = match command {
+    let (operation, wait) = match command {
         ClusterCommand::Status => return cluster::run(servers, form).map(|()| Exit::Ok),
         ClusterCommand::Check(args) => return cluster::check(*args, servers, form),
         ClusterCommand::Recover { lost, accept_loss } => {
@@ -47,22 +47,22 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         ClusterCommand::Move(args) => (reassignment_of(args, servers)?, args.wait),
         ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
     };
-    let last = give(&mut Ask::connect(servers)?, &order, wait)?;
+    let last = submit_and_wait(&mut Ask::connect(servers)?, &operation, wait)?;
     if let ClusterCommand::Move(args) = command
-        && is_done(&order, &last)
+        && is_done(&operation, &last)
     {
         check_reassigned(args, servers)?;
     }
-    let ended = Ended {
-        done: is_done(&order, &last),
+    let result = OperationResult {
+        done: is_done(&operation, &last),
         partitions_left: partitions_left(&last),
         bytes_left: last.bytes_left,
         leaders_left: last.leaders_astray,
         obstacles: last.obstacles.iter().map(|(_, why)| why.clone()).collect(),
     };
-    form.answer(&ended, |ended| {
-        let head = if ended.done { done(&order, &last) } else { format!("under way: {}", left(&last)) };
-        [&[head], &ended.obstacles[..]].concat().join("\n") + "\n"
+    form.answer(&result, |result| {
+        let head = if result.done { done(&operation, &last) } else { format!("under way: {}", left(&last)) };
+        [&[head], &result.obstacles[..]].concat().join("\n") + "\n"
     });
     Ok(Exit::Ok)
 }
@@ -94,7 +94,7 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     while !args.cancel
         && nodes_of(args, &Ask::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
     {
-        if began.elapsed() > TELL_EVERY {
+        if began.elapsed() > NOTE_INTERVAL {
             let message = "the partition was sent elsewhere meanwhile: see `flumen topic describe`";
             return Err(Error::new(Code::InvalidRequest, message));
         }
@@ -104,19 +104,20 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
 }
 
 /// Gives an order, and shows how far the cluster is until it is done.
-pub(super) fn give(ask: &mut Ask, order: &Order, wait: Wait) -> Result<Progress> {
+pub(super) fn submit_and_wait(ask: &mut Ask, operation: &Order, wait: Wait) -> Result<Progress> {
     let mut nodes = VecDeque::from([ask.server().to_owned()]);
     nodes.extend(cluster::addresses(ask)?);
-    let mut now = ask_any(&mut nodes, order)?;
+    let mut now = call_any_node(&mut nodes, operation)?;
     let (bar, began) = (progress::share("moving"), Instant::now());
-    let (mut most, mut told, mut changed) = ((0, 0), None::<Instant>, began);
-    let minds_leaders = !matches!(order, Order::Remove(..));
-    let goes_on = |now: &Progress, changed: Instant| {
-        !is_done(order, now) || (minds_leaders && now.leaders_astray > 0 && changed.elapsed() < PATIENCE)
+    let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
+    let waits_for_leaders = !matches!(operation, Order::Remove(..));
+    let is_running = |now: &Progress, changed: Instant| {
+        !is_done(operation, now)
+            || (waits_for_leaders && now.leaders_astray > 0 && changed.elapsed() < PATIENCE)
     };
-    while !wait.no_wait && goes_on(&now, changed) {
+    while !wait.no_wait && is_running(&now, changed) {
         let obstacle = now.obstacles.first().map(|(_, why)| why);
-        if let Some(why) = obstacle.filter(|_| !is_done(order, &now) && changed.elapsed() > PATIENCE) {
+        if let Some(why) = obstacle.filter(|_| !is_done(operation, &now) && changed.elapsed() > PATIENCE) {
             return Err(Error::new(Code::NotReady, format!("{why}; the order stays")));
         }
         most = (now.bytes_left.max(most.0), partitions_left(&now).max(most.1));
@@ -126,14 +127,14 @@ pub(super) fn give(ask: &mut Ask, order: &Order, wait: Wait) -> Result<Progress>
             .flatten()
             .collect::<Vec<_>>()
             .join("; ");
-        if bar.is_hidden() && told.is_none_or(|at| at.elapsed() > TELL_EVERY) {
+        if bar.is_hidden() && noted.is_none_or(|at| at.elapsed() > NOTE_INTERVAL) {
             print::note(&line);
-            told = Some(Instant::now());
+            noted = Some(Instant::now());
         }
         bar.set_position((share * progress::SHARE_MAX as f64) as u64);
         bar.set_message(line);
         std::thread::sleep(LOOK_EVERY);
-        let next = ask_any(&mut nodes, &Order::Look)?;
+        let next = call_any_node(&mut nodes, &Order::Look)?;
         if next.bytes_left < now.bytes_left
             || (&next.moving, next.leaders_astray) != (&now.moving, now.leaders_astray)
         {
@@ -145,10 +146,10 @@ pub(super) fn give(ask: &mut Ask, order: &Order, wait: Wait) -> Result<Progress>
     Ok(now)
 }
 
-fn ask_any(nodes: &mut VecDeque<String>, order: &Order) -> Result<Progress> {
+fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Progress> {
     let began = Instant::now();
     loop {
-        match newest(&nodes[0], &OrderRequest { order: order.clone() }, &settings()) {
+        match newest(&nodes[0], &OrderRequest { order: operation.clone() }, &settings()) {
             Err(error)
                 if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
                     && began.elapsed() < PATIENCE =>
@@ -165,8 +166,8 @@ fn partitions_left(progress: &Progress) -> u64 {
     progress.moving.len() as u64 + u64::from(progress.waiting)
 }
 
-fn is_done(order: &Order, progress: &Progress) -> bool {
-    match order {
+fn is_done(operation: &Order, progress: &Progress) -> bool {
+    match operation {
         Order::Finalize => true,
         Order::Move(raft_group, _) => !progress.moving.contains(raft_group),
         Order::Remove(node, _) => !progress.leaving.contains(node),
@@ -175,8 +176,8 @@ fn is_done(order: &Order, progress: &Progress) -> bool {
     }
 }
 
-fn done(order: &Order, progress: &Progress) -> String {
-    match order {
+fn done(operation: &Order, progress: &Progress) -> String {
+    match operation {
         Order::Drain(node) if progress.obstacles.iter().any(|(other, _)| other == node) => {
             format!("node {node} has given away what it can")
         }
