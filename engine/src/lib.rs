@@ -27,6 +27,6 @@ pub use leadership::Leadership;
 pub use partition::{Partition, TailRead, Watch};
 pub use raft_replica::{Answer, Peers, Records, Sources};
 pub use shard::{
-    AcquireLimits, AcquireResult, Behind, DeadLetterRange, HoldReason, Inspected, RetentionStatus, Shard,
-    ShardConfig, ShardStanding, batch_bytes_max, inspect,
+    AcquireLimits, AcquireResult, DeadLetterRange, HoldReason, Inspected, ReplicaLag, RetentionStatus, Shard,
+    ShardConfig, ShardStatus, batch_bytes_max, inspect,
 };

@@ -18,14 +18,14 @@ mod packed;
 mod prefer;
 mod read;
 mod replace;
+mod replica_report;
 mod replicate;
 mod retention;
 mod retire;
 mod room;
 mod scrub;
 mod share_maintenance;
-mod standing;
-mod survey;
+mod status;
 mod watch;
 
 pub use acquire::{AcquireLimits, AcquireResult};
@@ -38,7 +38,7 @@ pub use retention::{HoldReason, RetentionStatus};
 use room::Room;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
-pub use standing::{Behind, ShardStanding};
+pub use status::{ReplicaLag, ShardStatus};
 use watch::Watch;
 
 use crate::ack::{Ack, Acks};

@@ -9,6 +9,7 @@ mod copy;
 mod elsewhere;
 mod groups;
 mod handlers;
+mod health;
 mod linger;
 mod outgoing;
 mod push;
@@ -16,7 +17,6 @@ mod queue;
 mod reader;
 mod routes;
 mod server;
-mod standing;
 
 pub use acceptor::{Acceptor, Handoff};
 pub use server::{Server, ServerStatus};

@@ -3,7 +3,7 @@
 use crate::connection::Connection;
 use crate::elsewhere::Place;
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use flumen_cores::{Acknowledge, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use flumen_engine::shares::{AcknowledgeType as Meant, Holder, Member};
 use flumen_io::IoBackend;
 use flumen_model::node::limits::ORDINARY_BATCH_BYTES_MAX;
@@ -118,7 +118,7 @@ impl<B: IoBackend> Connection<B> {
         check_count(request.groups.len())?;
         let here = (self.shard.node(), self.shard.id());
         let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
-        let mut found: BTreeMap<RaftGroupId, Result<QueueStanding>> = BTreeMap::new();
+        let mut found: BTreeMap<RaftGroupId, Result<QueueStatus>> = BTreeMap::new();
         let view = self.shard.view();
         for raft_group in request.groups.iter().copied().collect::<BTreeSet<_>>() {
             // On a single node the partition may be on another shard.
@@ -132,7 +132,7 @@ impl<B: IoBackend> Connection<B> {
         }
         for ((node, shard), raft_groups) in by_place {
             match self.router.ask_at(node, shard, CountQueues(raft_groups.clone())).await {
-                Ok(standings) => found.extend(raft_groups.into_iter().zip(standings)),
+                Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
                 Err(error) => {
                     found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))
                 }
@@ -165,13 +165,13 @@ fn engine_verdict(verdict: Verdict) -> Meant {
     }
 }
 
-fn description(raft_group: RaftGroupId, found: Option<&Result<QueueStanding>>) -> QueueDescription {
-    let (standing, error) = match found {
-        Some(Ok(standing)) => (*standing, None),
-        Some(Err(error)) => (QueueStanding::default(), Some(error.code)),
-        None => (QueueStanding::default(), Some(Code::NotReady)),
+fn description(raft_group: RaftGroupId, found: Option<&Result<QueueStatus>>) -> QueueDescription {
+    let (status, error) = match found {
+        Some(Ok(status)) => (*status, None),
+        Some(Err(error)) => (QueueStatus::default(), Some(error.code)),
+        None => (QueueStatus::default(), Some(Code::NotReady)),
     };
-    let QueueStanding { counts, first, end, since } = standing;
+    let QueueStatus { counts, first, end, since } = status;
     QueueDescription {
         group: raft_group,
         error,

@@ -180,6 +180,6 @@ pub(crate) fn status_json<B: IoBackend>(shard: &Shard<B>) -> String {
         "full": log.is_full(),
         "batch_bytes_max": shard.limits().batch_bytes_max,
     });
-    crate::standing::add_to(&mut status, shard);
+    crate::health::add_to(&mut status, shard);
     status.to_string()
 }

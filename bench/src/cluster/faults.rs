@@ -3,11 +3,11 @@
 
 use super::chance::Chance;
 use super::fleet::Fleet;
+use super::node_status::NodeStatus;
 use super::proxy::Ways;
 use super::report::Round;
 use super::scene::{Phase, Scene};
 use super::small_disk::SmallDisk;
-use super::standing::Standing;
 use super::{NODES, Origin};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;
@@ -256,8 +256,8 @@ impl Conductor {
             let silent = this.scene.pauses().silent_since(since).find(|at| !leads(at))?;
             Some(format!("no record was acked in {}", this.scene.places[silent].name()))
         })?;
-        self.wait_while(|this| match Standing::ask(&this.fleet.natives(), node) {
-            Ok(Standing { is_full: true, .. }) => None,
+        self.wait_while(|this| match NodeStatus::ask(&this.fleet.natives(), node) {
+            Ok(NodeStatus { is_full: true, .. }) => None,
             _ => Some(format!("the disk of node {} is full, and it did not say so", node + 1)),
         })?;
         disk.free()?;
@@ -321,9 +321,9 @@ impl Conductor {
 
     /// A node has to have room, and everything that the others have.
     fn wait_until_whole(&mut self, node: usize) -> Result<()> {
-        self.wait_while(|this| match Standing::ask(&this.fleet.natives(), node) {
-            Ok(Standing { is_full: false, is_behind: false, .. }) => None,
-            Ok(Standing { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
+        self.wait_while(|this| match NodeStatus::ask(&this.fleet.natives(), node) {
+            Ok(NodeStatus { is_full: false, is_behind: false, .. }) => None,
+            Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
             Ok(_) => Some(format!("node {} lacks what the others have", node + 1)),
             Err(error) => Some(format!("a node does not say how it is: {error}")),
         })

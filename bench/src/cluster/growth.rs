@@ -2,7 +2,7 @@
 //! new nodes. A machine keeps its place and its addresses; the cluster gives it another number each time.
 
 use super::faults::Conductor;
-use super::{Member, NODES, SHARDS, form, standing};
+use super::{Member, NODES, SHARDS, form, node_status};
 use flumen_client::blocking::RawConnection;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::error::{Code, Error, Kind, Result};
@@ -55,7 +55,7 @@ impl Conductor {
     /// The number that a machine has now.
     fn number(&self, machine: usize) -> Result<NodeId> {
         let native = self.scene.natives[machine];
-        let shards = standing::shards(native)?;
+        let shards = node_status::shards(native)?;
         let mut nodes = shards[0]["cluster"]["whole"]["nodes"].as_array().into_iter().flatten();
         let own = nodes
             .rfind(|node| node["native"] == native.to_string().as_str())

@@ -21,6 +21,7 @@ mod link;
 mod load;
 mod mark;
 mod native;
+mod node_status;
 mod offsets;
 mod pauses;
 mod proxy;
@@ -31,7 +32,6 @@ mod routes;
 mod scene;
 mod small_disk;
 mod spans;
-mod standing;
 mod trio;
 mod writer;
 

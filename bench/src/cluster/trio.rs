@@ -3,8 +3,8 @@
 
 use super::fleet::Fleet;
 use super::link::Links;
+use super::node_status::NodeStatus;
 use super::proxy::Ways;
-use super::standing::Standing;
 use super::{Members, NODES, form, growth, routes};
 use crate::drive::{Target, run_count};
 use crate::fault::failed;
@@ -137,7 +137,7 @@ impl Trio {
             fleet.hold(follower, true)?;
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
             fleet.hold(follower, false).and(missed)?;
-            let is_catching_up = || Ok(Standing::ask(&fleet.natives(), follower)?.is_filled);
+            let is_catching_up = || Ok(NodeStatus::ask(&fleet.natives(), follower)?.is_catching_up);
             wait_until("the follower begins to fetch what it has missed", is_catching_up)?;
             let sample = part.run(length)?;
             if !is_catching_up()? {

@@ -16,7 +16,7 @@ use crate::raft_group_state::RaftGroupState;
 use crate::segment::{OpenFiles, ReadBudget, SegmentCorruption};
 use crate::shard_log::{ShardLog, ShardLogSpec};
 use crate::superblock::{Feature, Superblock};
-use checkpoints::Survey;
+use checkpoints::CheckpointScan;
 use flumen_io::IoBackend;
 use flumen_model::node::limits::{BATCH_BYTES_HARD_MAX, BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{Offset, RaftGroupId, Result};
@@ -107,8 +107,8 @@ pub async fn recover<B: IoBackend>(
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
     let budget =
         Rc::new(ReadBudget::new(spec.limits.read_bytes_in_flight_max, spec.limits.read_request_bytes));
-    let PutBack { raft_groups: mut replaying, by_file, unread, traces, report } =
-        put_back(backend, &spec, &open_files, replay).await?;
+    let ReplayResult { raft_groups: mut replaying, by_file, unread, traces, report } =
+        replay_journal(backend, &spec, &open_files, replay).await?;
     // A damaged group has no driver that would commit what only its journal has: else nothing ever checkpoints it,
     // and the journal could free no file behind it.
     for (&id, raft_group) in
@@ -147,8 +147,8 @@ pub async fn inspect<B: IoBackend>(
 ) -> Result<Inspected<B>> {
     spec.limits.cache_bytes = usize::MAX;
     let open_files = Rc::new(OpenFiles::new(spec.limits.open_segments_max));
-    let PutBack { raft_groups: mut replaying, unread, traces, report, .. } =
-        put_back(backend, &spec, &open_files, replay).await?;
+    let ReplayResult { raft_groups: mut replaying, unread, traces, report, .. } =
+        replay_journal(backend, &spec, &open_files, replay).await?;
     for (&id, raft_group) in &mut replaying {
         raft_group.apply_durable(id, replay)?;
     }
@@ -156,7 +156,7 @@ pub async fn inspect<B: IoBackend>(
     Ok(Inspected { raft_groups, unread, traces, report })
 }
 
-struct PutBack<B: IoBackend> {
+struct ReplayResult<B: IoBackend> {
     raft_groups: BTreeMap<RaftGroupId, Replaying<B>>,
     by_file: BTreeMap<u64, Vec<RaftGroupId>>,
     unread: BTreeMap<RaftGroupId, SegmentCorruption>,
@@ -164,24 +164,24 @@ struct PutBack<B: IoBackend> {
     report: ScanReport,
 }
 
-async fn put_back<B: IoBackend>(
+async fn replay_journal<B: IoBackend>(
     backend: &B,
     spec: &ShardLogSpec,
     open_files: &Rc<OpenFiles<B>>,
     replay: &mut impl Replay,
-) -> Result<PutBack<B>> {
+) -> Result<ReplayResult<B>> {
     let journal_spec = spec.journal_spec();
-    let mut survey = Survey::new(replay);
-    journal::scan(backend, &journal_spec, &mut survey).await?;
-    let surveyed = survey.finish();
-    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, surveyed, replay)?;
+    let mut checkpoint_scan = CheckpointScan::new(replay);
+    journal::scan(backend, &journal_spec, &mut checkpoint_scan).await?;
+    let checkpoints = checkpoint_scan.finish();
+    let mut replayer = Replayer::new(backend.clone(), spec.clone(), open_files, checkpoints, replay)?;
     let report = journal::scan(backend, &journal_spec, &mut replayer).await?;
     replayer.judge(&report.corruption);
     let unread = replayer.judge_unread();
     for (&id, raft_group) in &replayer.raft_groups {
         raft_group.cross_examine(id);
     }
-    Ok(PutBack {
+    Ok(ReplayResult {
         raft_groups: replayer.raft_groups,
         by_file: replayer.by_file,
         unread,

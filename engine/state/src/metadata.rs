@@ -7,10 +7,10 @@
 
 mod alone;
 mod apply;
+mod availability;
 mod command;
 mod factor;
 pub(crate) mod flat;
-mod loss;
 mod node;
 mod paged;
 mod placement;
@@ -23,9 +23,9 @@ mod topic;
 mod view;
 
 pub use apply::topic_exists;
+pub use availability::Availability;
 pub use command::{AlterTopic, Command, CreateTopic, FIRST_DATA_REPLICA, Init};
 pub use factor::ReplicationFactor;
-pub use loss::Standing;
 pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Side};
 pub use reshape::{Assignment, Join, Reshape};
 pub use state_replica::{node_of_state_replica, state_replica};

@@ -74,7 +74,7 @@ pub struct CountQueues(pub Vec<RaftGroupId>);
 
 /// How a queue's partition stands.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct QueueStanding {
+pub struct QueueStatus {
     /// How many records are where.
     pub counts: Counts,
     /// The first that is not settled.

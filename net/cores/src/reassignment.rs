@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A survey goes on without those that take longer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Has partitions lie there, their leaders first; none takes a move back. Answered for each, when the cluster has taken note.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -40,29 +40,29 @@ pub struct LedThere {
 
 /// What a survey has found.
 #[derive(Default)]
-pub(crate) struct Surveyed {
-    holdings: BTreeMap<RaftGroupId, Vec<(Place, Holding)>>,
+pub(crate) struct ReplicaReports {
+    replicas: BTreeMap<RaftGroupId, Vec<(Place, Holding)>>,
     /// Nodes of which a shard has not answered.
-    pub(crate) silent: BTreeSet<NodeId>,
+    pub(crate) unresponsive: BTreeSet<NodeId>,
 }
 
-impl Surveyed {
+impl ReplicaReports {
     /// The replicas of a group that have answered, and where they are.
     pub(crate) fn of(&self, raft_group: RaftGroupId) -> &[(Place, Holding)] {
-        self.holdings.get(&raft_group).map_or(&[], Vec::as_slice)
+        self.replicas.get(&raft_group).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn leader(&self, raft_group: RaftGroupId) -> Option<&Holding> {
         self.of(raft_group)
             .iter()
-            .map(|(_, holding)| holding)
+            .map(|(_, report)| report)
             .filter(|one| one.serves)
             .max_by_key(|one| one.last)
     }
 
     /// The nodes with a shard that takes no more records.
     pub(crate) fn full(&self) -> BTreeSet<NodeId> {
-        self.holdings.values().flatten().filter(|(_, one)| one.is_full).map(|((node, _), _)| *node).collect()
+        self.replicas.values().flatten().filter(|(_, one)| one.is_full).map(|((node, _), _)| *node).collect()
     }
 
     /// The committed index from which on a group is as the aim of a ticket wants it.
@@ -73,24 +73,28 @@ impl Surveyed {
 
 impl<B: IoBackend> Router<B> {
     /// Asks all shards of some nodes at once.
-    pub(crate) async fn survey(&self, nodes: impl Iterator<Item = &Node>, survey: Survey) -> Surveyed {
+    pub(crate) async fn collect_replica_reports(
+        &self,
+        nodes: impl Iterator<Item = &Node>,
+        scope: Survey,
+    ) -> ReplicaReports {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
         let ask = |(node, shard): Place| {
-            let (backend, asked) = (self.backend().clone(), self.ask_at(node, shard, survey));
+            let (backend, asked) = (self.backend().clone(), self.ask_at(node, shard, scope));
             (
                 (node, shard),
-                self.backend().spawn(async move { timeout(&backend, ANSWERS_WITHIN, asked).await }),
+                self.backend().spawn(async move { timeout(&backend, REPORT_TIMEOUT, asked).await }),
             )
         };
-        let mut found = Surveyed::default();
+        let mut reports = ReplicaReports::default();
         for (place, answer) in places.map(ask).collect::<Vec<_>>() {
             match answer.await {
-                Ok(Ok(holdings)) => holdings
+                Ok(Ok(replicas)) => replicas
                     .into_iter()
-                    .for_each(|one| found.holdings.entry(one.group).or_default().push((place, one))),
-                _ => drop(found.silent.insert(place.0)),
+                    .for_each(|one| reports.replicas.entry(one.group).or_default().push((place, one))),
+                _ => drop(reports.unresponsive.insert(place.0)),
             }
         }
-        found
+        reports
     }
 }

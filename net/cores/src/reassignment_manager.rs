@@ -5,7 +5,7 @@
 mod budget;
 mod progress;
 
-use crate::reassignment::Surveyed;
+use crate::reassignment::ReplicaReports;
 use crate::router::Router;
 use crate::service::ShardService;
 use budget::Budget;
@@ -97,16 +97,19 @@ impl<B: IoBackend> ReassignmentManager<B> {
     }
 
     /// Asks all nodes that are there. What would go to a disk that has become full is planned anew.
-    async fn survey(&mut self, view: &MetadataView, survey: Survey) -> Surveyed {
-        let found = self.router.survey(view.nodes().iter().filter(|node| !node.offline), survey).await;
-        let (state, full) = (&mut self.state, found.full());
+    async fn collect_reports(&mut self, view: &MetadataView, scope: Survey) -> ReplicaReports {
+        let reports = self
+            .router
+            .collect_replica_reports(view.nodes().iter().filter(|node| !node.offline), scope)
+            .await;
+        let (state, full) = (&mut self.state, reports.full());
         if state.full != full {
             state
                 .steps
                 .retain(|step| !budget::receivers(&step.from, &step.to).any(|node| full.contains(&node)));
             (state.full, state.planned) = (full, None);
         }
-        found
+        reports
     }
 
     async fn reconcile(&mut self, view: &MetadataView) -> Result<()> {
@@ -123,8 +126,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
         let reassigning: Vec<&Partition> =
             view.partitions().filter(|one| one.reassignment.is_some()).collect();
         let is_idle = reassigning.is_empty() && !view.has_leavers();
-        let found = if is_idle { Surveyed::default() } else { self.survey(view, Survey::Moving).await };
-        self.publish_progress(view, &reassigning, &found);
+        let reports = if is_idle {
+            ReplicaReports::default()
+        } else {
+            self.collect_reports(view, Survey::Moving).await
+        };
+        self.publish_progress(view, &reassigning, &reports);
         let PlanState { steps, shape, has_balance, leaderless, full, .. } = &self.state;
         match shape.balance {
             _ if !steps.is_empty() => {}
@@ -135,12 +142,12 @@ impl<B: IoBackend> ReassignmentManager<B> {
             _ => {}
         }
         let completed =
-            reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &found)?)));
+            reassigning.iter().filter_map(|one| Some((one.raft_group, is_complete(view, one, &reports)?)));
         for some in completed.collect::<Vec<_>>().chunks(PARTITIONS_PER_COMMAND) {
             self.commit(Reshape::FinishReassignments(some.to_vec())).await?;
         }
-        self.start_reassignments(view, &reassigning, &found).await?;
-        self.remove_nodes(view, &found).await
+        self.start_reassignments(view, &reassigning, &reports).await?;
+        self.remove_nodes(view, &reports).await
     }
 
     /// Notes who is dead, and drops a plan that was made for other nodes.
@@ -217,8 +224,8 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if needed.is_empty() && !balances && facts.full.is_empty() {
             return;
         }
-        let found = self.survey(view, Survey::Led).await;
-        let leaders = view.partitions().filter_map(|partition| found.leader(partition.raft_group));
+        let reports = self.collect_reports(view, Survey::Led).await;
+        let leaders = view.partitions().filter_map(|partition| reports.leader(partition.raft_group));
         let led: BTreeMap<_, _> = leaders
             .map(|one| (one.group, Weight { bytes: one.bytes, bytes_per_second: one.bytes_per_second }))
             .collect();
@@ -239,17 +246,17 @@ impl<B: IoBackend> ReassignmentManager<B> {
         &mut self,
         view: &MetadataView,
         reassigning: &[&Partition],
-        found: &Surveyed,
+        reports: &ReplicaReports,
     ) -> Result<()> {
         let (shard, PlanState { steps, full, .. }) = (self.service.shard(), &mut self.state);
         let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
-        for one in reassigning.iter().filter(|one| found.leader(one.raft_group).is_some()) {
+        for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
             let Some(Move { original: before, .. }) = one.reassignment.as_deref() else { continue };
             let to = one.places();
             if !budget::receivers(before, &to)
                 .any(|node| full.contains(&node) || view.node(node).is_some_and(|node| node.offline))
             {
-                budget.reserve(before, &to, bytes_left(one, found));
+                budget.reserve(before, &to, bytes_left(one, reports));
             }
         }
         let (newest, mut started) = (shard.control_or_refuse()?.view(), Vec::new());
@@ -269,10 +276,10 @@ impl<B: IoBackend> ReassignmentManager<B> {
         if started.is_empty() { Ok(()) } else { self.commit(Reshape::Assign(started)).await }
     }
 
-    async fn remove_nodes(&self, view: &MetadataView, found: &Surveyed) -> Result<()> {
+    async fn remove_nodes(&self, view: &MetadataView, reports: &ReplicaReports) -> Result<()> {
         let are_voters_settled = [RaftGroupId::METADATA, RaftGroupId::POSITIONS]
             .iter()
-            .all(|raft_group| found.fence(*raft_group, view.voters_ticket()).is_some());
+            .all(|raft_group| reports.fence(*raft_group, view.voters_ticket()).is_some());
         for node in view.nodes().iter().filter(|node| are_voters_settled && !node.stays() && !node.votes) {
             if view.partitions().all(|partition| partition.on(node.id).is_none()) {
                 self.commit(Reshape::RemoveNode(node.id)).await?;
@@ -282,7 +289,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         Ok(())
     }
 
-    fn publish_progress(&self, view: &MetadataView, reassigning: &[&Partition], found: &Surveyed) {
+    fn publish_progress(&self, view: &MetadataView, reassigning: &[&Partition], reports: &ReplicaReports) {
         let steps = &self.state.steps;
         let progress = Progress {
             moving: reassigning.iter().map(|partition| partition.raft_group).collect(),
@@ -294,13 +301,13 @@ impl<B: IoBackend> ReassignmentManager<B> {
                 .count() as u32,
             bytes_left: reassigning
                 .iter()
-                .map(|one| bytes_left(one, found))
+                .map(|one| bytes_left(one, reports))
                 .chain(steps.iter().map(|step| step.bytes))
                 .sum(),
             leaders_astray: 0,
             is_balancing: view.balance_ticket().is_some(),
             leaving: view.nodes().iter().filter(|node| !node.stays()).map(|node| node.id).collect(),
-            obstacles: obstacles(view, &self.state, reassigning, found),
+            obstacles: obstacles(view, &self.state, reassigning, reports),
         };
         self.service.progress.replace(Some((view.version(), progress)));
     }

@@ -2,7 +2,7 @@
 //! Of each group that cannot have a leader any more, the replica with the newest log becomes the only voter; from there the cluster
 //! heals as after any loss. It may be cut short and repeated.
 
-use crate::reassignment::{Seize, Surveyed};
+use crate::reassignment::{ReplicaReports, Seize};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
@@ -59,8 +59,11 @@ impl<B: IoBackend> Router<B> {
             return refused(format!("there is no node {node} in this cluster: see `flumen cluster status`"));
         }
         let nodes = || view.nodes().iter().filter(|node| node.state != NodeState::Lost);
-        let found = self.survey(nodes(), Survey::All).await;
-        match nodes().map(|node| node.id).find(|node| lost.contains(node) != found.silent.contains(node)) {
+        let found = self.collect_replica_reports(nodes(), Survey::All).await;
+        match nodes()
+            .map(|node| node.id)
+            .find(|node| lost.contains(node) != found.unresponsive.contains(node))
+        {
             Some(node) if lost.contains(&node) => {
                 return refused(format!(
                     "node {node} answers: `flumen cluster remove {node}` takes it out without loss"
@@ -129,7 +132,7 @@ impl<B: IoBackend> Router<B> {
 
 /// What a group loses; nothing when those that have answered can choose a leader, and have all records. One of which only a damaged replica is left stays
 /// as it is: a person may want its files.
-fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &Surveyed) -> Option<Found> {
+fn loss_of(view: &MetadataView, raft_group: RaftGroupId, found: &ReplicaReports) -> Option<Found> {
     let placed = view.partition(raft_group);
     let counts = |one: &Holding| {
         placed.is_none_or(|(_, placed)| placed.replicas.iter().any(|replica| replica.id.0 == one.replica))

@@ -5,7 +5,7 @@
 use crate::NoteReader;
 use crate::fetching::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -306,12 +306,12 @@ requests! {
     Acquire(Acquire) -> AcquiredRecords, by acquire;
     Acknowledge(Acknowledge) -> (), by acknowledge;
     LeaveQueue(LeaveQueue) -> (), by leave_queue;
-    CountQueues(CountQueues) -> Vec<Result<QueueStanding>>, by count_queues;
+    CountQueues(CountQueues) -> Vec<Result<QueueStatus>>, by count_queues;
     AcquireShared(AcquireShared) -> AcquireOutcome, by acquire_shared;
     AcknowledgeShared(AcknowledgeShared) -> (), by acknowledge_shared;
-    CountShared(CountShared) -> Vec<Result<Option<QueueStanding>>>, by count_shared;
+    CountShared(CountShared) -> Vec<Result<Option<QueueStatus>>>, by count_shared;
     ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
-    Survey(Survey) -> Vec<Holding>, by survey;
+    Survey(Survey) -> Vec<Holding>, by replica_report;
     Elect(Elect) -> Vec<Result<()>>, by elect;
     Seize(Seize) -> (), by seize;
     Leaderships(Leaderships) -> LedThere, by leaderships;

@@ -1,7 +1,7 @@
 //! What is asked of partitions in the name of a share group: as in `queue.rs`, where the group is always the queue's own.
 
 use crate::nodes::is_passing;
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStanding};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
 use crate::request::{Hurry, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
@@ -149,7 +149,7 @@ impl<B: IoBackend> Router<B> {
         view: &MetadataView,
         share: &str,
         raft_groups: impl Iterator<Item = RaftGroupId>,
-    ) -> BTreeMap<RaftGroupId, Result<Option<QueueStanding>>> {
+    ) -> BTreeMap<RaftGroupId, Result<Option<QueueStatus>>> {
         self.ask_leaders(view, raft_groups, |raft_groups| CountShared { share: share.into(), raft_groups })
             .await
     }

@@ -28,7 +28,7 @@ pub use addresses::Names;
 pub use assembly::{Main, mains, run};
 pub use cluster::ClusterConfig;
 pub use directory::{Found, code_of, finalize, on_one_core, open_directory, shard_dir, shard_spec};
-pub use flumen_engine::ShardStanding;
+pub use flumen_engine::ShardStatus;
 pub use flumen_engine::metadata::Address;
 pub use flumen_kafka_server::{Advertised, KafkaConfig, KafkaListener};
 pub use flumen_peers::Secret;

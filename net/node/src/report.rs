@@ -6,7 +6,7 @@ mod groups;
 use crate::Handle;
 use flumen_cores::Router;
 use flumen_engine::figures::Counts;
-use flumen_engine::{RetentionStatus, Shard, ShardStanding};
+use flumen_engine::{RetentionStatus, Shard, ShardStatus};
 use flumen_io::IoBackend;
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
@@ -42,7 +42,7 @@ pub struct ShardReport {
     /// Those of them whose replica here is known to be damaged.
     pub partitions_corrupt: usize,
     /// How its groups stand in the cluster; none of a node that is alone.
-    pub standing: Option<ShardStanding>,
+    pub status: Option<ShardStatus>,
     /// What its journal's writer has done.
     pub journal: Stats,
     /// Journal files that hold something that is still needed.
@@ -122,12 +122,12 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
         partitions_corrupt += some.iter().filter(|partition| partition.corruption().is_some()).count();
         backend.yield_now().await;
     }
-    let (log, journal, figures) = (shard.log(), shard.log().journal(), shard.figures());
+    let (log, journal, metrics) = (shard.log(), shard.log().journal(), shard.figures());
     ShardReport {
         shard: shard.id(),
         partitions,
         partitions_corrupt,
-        standing: shard.view().is_cluster().then(|| shard.standing()),
+        status: shard.view().is_cluster().then(|| shard.status()),
         journal: journal.stats(),
         journal_files_live: journal.live_files(),
         records_missing: shard.records_missing(),
@@ -135,7 +135,7 @@ async fn of_shard<B: IoBackend>(backend: &B, shard: &Shard<B>) -> ShardReport {
         retention: shard.retention_status(),
         log: log.stats(),
         is_full: log.is_full(),
-        native: figures.native.counts(),
-        kafka: figures.kafka.counts(),
+        native: metrics.native.counts(),
+        kafka: metrics.kafka.counts(),
     }
 }

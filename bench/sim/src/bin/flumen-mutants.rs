@@ -68,7 +68,7 @@ fn run(args: &Args) -> Result<usize, String> {
     let programs = build::build(&scratch, &mut sites)?;
     let hunters = (args.seeds > 0).then(|| Hunters::build(&scratch, args.seeds, STEPS)).transpose()?;
     let longest = Duration::from_secs(args.longest);
-    let tests = judge::survey(&programs, scratch.folder(), longest, &|test, stays| {
+    let tests = judge::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
         bar.set_message(test.to_string());
         if !stays {
             bar.suspend(|| println!("left out, since it is slow or fails while it is watched: {test}"));

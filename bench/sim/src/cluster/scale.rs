@@ -85,7 +85,7 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
     handles.iter().for_each(|handle| handle.want_reports());
     backend.sleep(LOOK_EVERY).await;
-    let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.standing);
+    let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
     standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
 }
 

@@ -47,7 +47,7 @@ pub enum Verdict {
 ///
 /// # Errors
 /// A program cannot be run.
-pub fn survey(
+pub fn measure_coverage(
     programs: &[Program],
     scratch: &Path,
     longest: Duration,

@@ -6,34 +6,39 @@ use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Lsn, ShardId};
 use std::path::PathBuf;
 
+use super::classifier::ScanClassifier;
 use super::file::{DATA_START, FileHeader};
 use super::parse::{self, Found, Place, Step};
 use super::plan::{Head, Stretch};
 use super::report::{FileInfo, FileSpan, JournalCorruption, ScanReport, ScanVisitor, ScannedFrame};
 use super::scan;
-use super::survey::Survey;
 
 /// Shows a live or lost file's bytes to the survey.
 pub(crate) fn scan_image<V: ScanVisitor>(
     path: PathBuf,
     image: &Bytes,
     stretch: &Stretch,
-    survey: &mut Survey<'_, V>,
+    classifier: &mut ScanClassifier<'_, V>,
 ) -> FileInfo {
     let mut info = scan::info(stretch);
     match &stretch.header {
         Some(header) => {
-            survey.begin(path, stretch.span, header.first.plus(DATA_START));
-            writes(image, stretch, header, survey);
-            (info.span.end, info.only_marks) = survey.file_end();
+            classifier.begin(path, stretch.span, header.first.plus(DATA_START));
+            writes(image, stretch, header, classifier);
+            (info.span.end, info.only_marks) = classifier.file_end();
         }
-        None => survey.lost_file(path, stretch.span),
+        None => classifier.lost_file(path, stretch.span),
     }
-    scan::close(survey, stretch, &mut info);
+    scan::close(classifier, stretch, &mut info);
     info
 }
 
-fn writes<V: ScanVisitor>(image: &Bytes, stretch: &Stretch, header: &FileHeader, survey: &mut Survey<'_, V>) {
+fn writes<V: ScanVisitor>(
+    image: &Bytes,
+    stretch: &Stretch,
+    header: &FileHeader,
+    classifier: &mut ScanClassifier<'_, V>,
+) {
     let mut found = Found::default();
     let limit = (stretch.span.end.0 - header.first.0).min(image.len() as u64) as usize;
     let mut at = DATA_START as usize;
@@ -43,7 +48,7 @@ fn writes<V: ScanVisitor>(image: &Bytes, stretch: &Stretch, header: &FileHeader,
         let window = image.slice(at..limit);
         let step = parse::step(&window, place, &mut found);
         assert!(!matches!(step, Step::More(_)), "the whole file is there");
-        at += scan::conclude(survey, step, place, &window, &mut found);
+        at += scan::conclude(classifier, step, place, &window, &mut found);
     }
 }
 
@@ -69,9 +74,9 @@ pub fn fuzz_scan_file(data: &[u8]) -> ScanReport {
     let span = FileSpan { seq: header.seq, first: header.first, end: header.first.plus(whole as u64) };
     let stretch = Stretch { span, slot: Some(0), name: 0, header: Some(header), sealed: false };
     let mut nobody = Nobody;
-    let mut survey = Survey::new(&mut nobody);
-    let info = scan_image(PathBuf::new(), &image, &stretch, &mut survey);
-    scan::report(survey.finish(), vec![info])
+    let mut classifier = ScanClassifier::new(&mut nobody);
+    let info = scan_image(PathBuf::new(), &image, &stretch, &mut classifier);
+    scan::report(classifier.finish(), vec![info])
 }
 
 struct Nobody;

@@ -4,6 +4,7 @@
 //!
 //! Writing: [`format()`], [`Journal`]. Reading after a start: [`scan()`]. The bytes are described in FORMAT.md.
 
+mod classifier;
 mod directory;
 mod file;
 mod frame;
@@ -20,7 +21,6 @@ mod scan;
 pub mod sparse;
 mod spec;
 mod stats;
-mod survey;
 mod window;
 mod write_builder;
 mod writer;

@@ -6,12 +6,12 @@ use flumen_io::{Access, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use flumen_model::{Code, Error, Result};
 
+use super::classifier::{ScanClassifier, ScanTotals};
 use super::file::DATA_START;
 use super::parse::{self, Found, Place, Step};
 use super::plan::{self, Head, Stretch};
 use super::report::{FileInfo, FileSpan, FileState, ScanReport, ScanVisitor};
 use super::spec::JournalSpec;
-use super::survey::{Survey, Totals};
 use super::window::{Window, read_or_zeros};
 
 /// Scans the journal: shows every intact write to the visitor and reports what is torn or damaged.
@@ -47,17 +47,17 @@ pub async fn scan<B: IoBackend>(
         heads.push(Head::read(*slot, &front, bytes));
     }
     let plan = plan::plan(heads, spec)?;
-    let mut survey = Survey::new(visitor);
+    let mut classifier = ScanClassifier::new(visitor);
     let mut infos = Vec::with_capacity(files.len());
     for stretch in &plan.stretches {
         let file = files.iter().find(|(slot, _)| Some(*slot) == stretch.slot).map(|(_, file)| file.clone());
-        infos.push(scan_stretch(backend, spec, stretch, file, &mut survey).await?);
+        infos.push(scan_stretch(backend, spec, stretch, file, &mut classifier).await?);
     }
     if let Some(gone) = plan::gone_newest(&plan.missing, infos.last().map(|info| info.span), spec) {
-        infos.push(scan_stretch(backend, spec, &gone, None, &mut survey).await?);
+        infos.push(scan_stretch(backend, spec, &gone, None, &mut classifier).await?);
     }
     infos.extend(plan.free.into_iter().map(free_info));
-    Ok(report(survey.finish(), infos))
+    Ok(report(classifier.finish(), infos))
 }
 
 /// Opens the files of the ring, by their places.
@@ -99,14 +99,14 @@ async fn scan_stretch<B: IoBackend, V: ScanVisitor>(
     spec: &JournalSpec,
     stretch: &Stretch,
     file: Option<B::File>,
-    survey: &mut Survey<'_, V>,
+    classifier: &mut ScanClassifier<'_, V>,
 ) -> Result<FileInfo> {
     let path = spec.file_path(stretch.name);
     let mut info = info(stretch);
     match (stretch.header, file) {
         (Some(header), Some(file)) => {
             let (first, end) = (header.first, stretch.span.end.min(header.end_max()));
-            survey.begin(path, stretch.span, first.plus(DATA_START));
+            classifier.begin(path, stretch.span, first.plus(DATA_START));
             let mut window = Window::new(backend, file, DATA_START, (end.0 - first.0).max(DATA_START));
             let mut found = Found::default();
             let mut lsn = first.plus(DATA_START);
@@ -116,34 +116,38 @@ async fn scan_stretch<B: IoBackend, V: ScanVisitor>(
                 match step {
                     Step::More(bytes) => window.fill(bytes).await,
                     Step::Write(_) | Step::Broken => {
-                        let bytes = conclude(survey, step, place, window.bytes(), &mut found);
+                        let bytes = conclude(classifier, step, place, window.bytes(), &mut found);
                         window.advance(bytes);
                         lsn = lsn.plus(bytes as u64);
                         if matches!(step, Step::Write(_)) {
-                            survey.after_write().await?;
+                            classifier.after_write().await?;
                         }
                     }
                 }
             }
-            (info.span.end, info.only_marks) = survey.file_end();
+            (info.span.end, info.only_marks) = classifier.file_end();
         }
-        _ => survey.lost_file(path, stretch.span),
+        _ => classifier.lost_file(path, stretch.span),
     }
-    close(survey, stretch, &mut info);
+    close(classifier, stretch, &mut info);
     Ok(info)
 }
 
 /// The stretch is over.
-pub(crate) fn close<V: ScanVisitor>(survey: &mut Survey<'_, V>, stretch: &Stretch, info: &mut FileInfo) {
+pub(crate) fn close<V: ScanVisitor>(
+    classifier: &mut ScanClassifier<'_, V>,
+    stretch: &Stretch,
+    info: &mut FileInfo,
+) {
     if stretch.sealed {
-        survey.seal(stretch.span.end);
+        classifier.seal(stretch.span.end);
         info.span.end = stretch.span.end;
     }
 }
 
 /// Tells the survey about a step that came to something, and how many bytes it took.
 pub(crate) fn conclude<V: ScanVisitor>(
-    survey: &mut Survey<'_, V>,
+    classifier: &mut ScanClassifier<'_, V>,
     step: Step,
     place: Place,
     window: &Bytes,
@@ -151,11 +155,11 @@ pub(crate) fn conclude<V: ScanVisitor>(
 ) -> usize {
     match step {
         Step::Write(bytes) => {
-            survey.write(place.lsn, &window.slice(..bytes), found);
+            classifier.write(place.lsn, &window.slice(..bytes), found);
             bytes
         }
         Step::Broken => {
-            survey.broken(place.lsn, found);
+            classifier.broken(place.lsn, found);
             BLOCK_BYTES.min(window.len())
         }
         Step::More(_) => 0,
@@ -188,7 +192,7 @@ fn free_info(slot: usize) -> FileInfo {
 }
 
 /// The report of a finished survey.
-pub(crate) fn report(totals: Totals, mut files: Vec<FileInfo>) -> ScanReport {
+pub(crate) fn report(totals: ScanTotals, mut files: Vec<FileInfo>) -> ScanReport {
     if let Some(newest) = files.iter_mut().rev().find(|info| info.state != FileState::Free) {
         newest.only_marks &= totals.corruption.iter().all(|corruption| corruption.to <= newest.span.first);
         // Damage at the end of the newest file counts as written: what follows begins behind it.

@@ -19,9 +19,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 use uuid::Uuid;
 
+use super::classifier::ScanClassifier;
 use super::image::scan_image;
 use super::plan::{self, Head};
-use super::survey::Survey;
 use super::*;
 
 /// A ring of five files with 16 KiB of data each.
@@ -119,16 +119,16 @@ fn scanned(spec: &JournalSpec, images: &[Bytes]) -> (Seen, ScanReport) {
     let plan = plan::plan(images.iter().enumerate().map(head).collect(), spec)
         .expect("the files are this journal's");
     let mut seen = Seen::default();
-    let mut survey = Survey::new(&mut seen);
+    let mut classifier = ScanClassifier::new(&mut seen);
     let mut infos = Vec::new();
     for stretch in &plan.stretches {
         let slot = stretch.slot.unwrap_or_default();
         // What is cut off reads as zeros.
         let mut image = images[slot].to_vec();
         image.resize(spec.file_bytes as usize, 0);
-        infos.push(scan_image(spec.file_path(slot), &image.into(), stretch, &mut survey));
+        infos.push(scan_image(spec.file_path(slot), &image.into(), stretch, &mut classifier));
     }
-    let report = scan::report(survey.finish(), infos);
+    let report = scan::report(classifier.finish(), infos);
     assert_eq!(report.corruption, seen.lost, "the visitor saw all the damage");
     (seen, report)
 }

@@ -16,15 +16,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The first pass: each group's newest whole checkpoint, and how far its log start has come.
-pub(super) struct Survey<'a, R> {
-    bases: BTreeMap<RaftGroupId, Base>,
+pub(super) struct CheckpointScan<'a, R> {
+    bases: BTreeMap<RaftGroupId, BaseCheckpoint>,
     resets: BTreeMap<RaftGroupId, Reset>,
     log_starts: BTreeMap<RaftGroupId, Offset>,
     parts: BTreeMap<RaftGroupId, Parts>,
     references: References,
     file_seq: u64,
     /// What this build cannot read.
-    refused: Option<Error>,
+    unsupported: Option<Error>,
     replay: &'a R,
 }
 
@@ -52,7 +52,7 @@ struct Parts {
 }
 
 /// A checkpoint and where it lies.
-pub(super) struct Base {
+pub(super) struct BaseCheckpoint {
     pub(super) lsn: Lsn,
     /// The journal file of its first part: with that file the checkpoint is gone.
     pub(super) file_seq: u64,
@@ -63,7 +63,7 @@ pub(super) struct Base {
     pub(super) references: Vec<Found>,
 }
 
-impl<R: Replay> ScanVisitor for Survey<'_, R> {
+impl<R: Replay> ScanVisitor for CheckpointScan<'_, R> {
     fn on_file(&mut self, span: FileSpan) {
         self.file_seq = span.seq;
     }
@@ -74,7 +74,7 @@ impl<R: Replay> ScanVisitor for Survey<'_, R> {
             if frame.kind.is_entry()
                 && let Err(error) = self.references.entry(frame)
             {
-                self.refused.get_or_insert(error);
+                self.unsupported.get_or_insert(error);
             }
             match frame.kind {
                 FrameKind::CheckpointPart => self.part(frame),
@@ -89,26 +89,26 @@ impl<R: Replay> ScanVisitor for Survey<'_, R> {
     fn on_corruption(&mut self, _: &JournalCorruption) {}
 
     async fn after_write(&mut self) -> Result<()> {
-        self.refused.take().map_or(Ok(()), Err)
+        self.unsupported.take().map_or(Ok(()), Err)
     }
 }
 
-impl<'a, R: Replay> Survey<'a, R> {
-    pub(super) fn new(replay: &'a R) -> Survey<'a, R> {
-        Survey {
+impl<'a, R: Replay> CheckpointScan<'a, R> {
+    pub(super) fn new(replay: &'a R) -> CheckpointScan<'a, R> {
+        CheckpointScan {
             bases: BTreeMap::new(),
             resets: BTreeMap::new(),
             log_starts: BTreeMap::new(),
             parts: BTreeMap::new(),
             references: References::default(),
             file_seq: 0,
-            refused: None,
+            unsupported: None,
             replay,
         }
     }
 
     /// Each group's newest whole checkpoint, and where groups began anew.
-    pub(super) fn finish(mut self) -> (BTreeMap<RaftGroupId, Base>, BTreeMap<RaftGroupId, Reset>) {
+    pub(super) fn finish(mut self) -> (BTreeMap<RaftGroupId, BaseCheckpoint>, BTreeMap<RaftGroupId, Reset>) {
         for (raft_group, log_start) in self.log_starts {
             self.bases.entry(raft_group).and_modify(|base| base.log_start = log_start);
         }
@@ -160,7 +160,7 @@ impl<'a, R: Replay> Survey<'a, R> {
             let state = join_parts(&pieces, &Bytes::copy_from_slice(&frame.payload));
             self.bases.insert(
                 frame.raft_group,
-                Base { lsn, file_seq, state, log_start: Offset(0), references: Vec::new() },
+                BaseCheckpoint { lsn, file_seq, state, log_start: Offset(0), references: Vec::new() },
             );
         } else {
             ways::take(ways::PARTS_MISSING);

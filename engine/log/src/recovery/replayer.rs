@@ -1,7 +1,7 @@
 //! The second pass over the journal: frames behind each group's checkpoint, in journal order. What is committed goes to
 //! the segments and the state machines, the rest waits for Raft.
 
-use super::checkpoints::{Base, Reset, restore_segments};
+use super::checkpoints::{BaseCheckpoint, Reset, restore_segments};
 use super::references::Unread;
 use super::replaying::Replaying;
 use super::{Replay, Traces};
@@ -73,7 +73,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         backend: B,
         spec: ShardLogSpec,
         open_files: &Rc<OpenFiles<B>>,
-        (bases, resets): (BTreeMap<RaftGroupId, Base>, BTreeMap<RaftGroupId, Reset>),
+        (bases, resets): (BTreeMap<RaftGroupId, BaseCheckpoint>, BTreeMap<RaftGroupId, Reset>),
         replay: &'a mut R,
     ) -> Result<Self> {
         let (mut raft_groups, mut traces) = (BTreeMap::new(), Traces::default());

@@ -4,7 +4,7 @@ use super::NOW;
 use crate::NoteReader;
 use crate::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
@@ -134,7 +134,7 @@ structs! {
     Acknowledge { raft_group member acknowledgements }
     LeaveQueue { raft_group line }
     Holder { member line }
-    QueueStanding { counts first end since }
+    QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
     Acquired { first end deliveries }
     Append { batches acks }

@@ -4,7 +4,7 @@
 use super::{Opened, malformed};
 use crate::NoteReader;
 use crate::isr::{OutOfSync, OutOfSyncReport};
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
@@ -85,10 +85,10 @@ archived! {
     Vec<Holding>, LedThere, OutOfSyncReport, Progress,
     Error, (), u64, ProducerId, Join, Synced, Heard,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
-    Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStanding>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
+    Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
     Vec<CommittedOffset>, Vec<GroupListing>, Vec<Result<GroupDescription>>,
     Vec<(Box<str>, ConsumerStatus)>, Vec<Result<ConsumerGroupDescription>>,
-    Vec<Result<Option<QueueStanding>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
+    Vec<Result<Option<QueueStatus>>>, Vec<Result<ShareGroupDescription>>, ShareGroup,
 }
 
 /// So many bytes off the front of what came.

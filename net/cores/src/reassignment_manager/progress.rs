@@ -1,29 +1,33 @@
 //! How far moves are, by what their replicas have said: what has arrived, what is left, and what stands in the way. Pure.
 
 use super::PlanState;
-use crate::reassignment::Surveyed;
+use crate::reassignment::ReplicaReports;
 use flumen_engine::metadata::{MetadataView, Node, NodeState, Partition, Replica};
 use flumen_model::NodeId;
 use flumen_model::cluster::Holding;
 
-fn holding<'a>(partition: &Partition, replica: &Replica, found: &'a Surveyed) -> Option<&'a Holding> {
-    found
+fn report<'a>(partition: &Partition, replica: &Replica, reports: &'a ReplicaReports) -> Option<&'a Holding> {
+    reports
         .of(partition.raft_group)
         .iter()
-        .map(|(_, holding)| holding)
-        .find(|holding| holding.replica == replica.id.0)
+        .map(|(_, report)| report)
+        .find(|report| report.replica == replica.id.0)
 }
 
 /// The ticket of a move whose leavers may be deleted: they vote no more, and all that they had is on the disks of those that stay.
 /// Of these only one that was there before may be away, or full.
-pub(super) fn is_complete(view: &MetadataView, partition: &Partition, found: &Surveyed) -> Option<u64> {
+pub(super) fn is_complete(
+    view: &MetadataView,
+    partition: &Partition,
+    reports: &ReplicaReports,
+) -> Option<u64> {
     let ticket = partition.reassignment.as_ref()?.ticket;
-    let fence = found.fence(partition.raft_group, ticket)?;
+    let fence = reports.fence(partition.raft_group, ticket)?;
     let has_all = |replica: &Replica| {
-        holding(partition, replica, found).is_some_and(|one| one.is_whole && one.applied >= fence)
+        report(partition, replica, reports).is_some_and(|one| one.is_whole && one.applied >= fence)
     };
     let is_excused = |replica: &Replica| {
-        let is_full = holding(partition, replica, found).is_some_and(|one| one.is_full);
+        let is_full = report(partition, replica, reports).is_some_and(|one| one.is_full);
         !partition.is_adding(replica) && (is_full || view.is_any_offline(&[replica.place()]))
     };
     let voters = partition.voters();
@@ -33,10 +37,10 @@ pub(super) fn is_complete(view: &MetadataView, partition: &Partition, found: &Su
 }
 
 /// What is still to be copied for a move.
-pub(super) fn bytes_left(partition: &Partition, found: &Surveyed) -> u64 {
-    let all = found.of(partition.raft_group).iter().map(|(_, holding)| holding.bytes).max().unwrap_or(0);
+pub(super) fn bytes_left(partition: &Partition, reports: &ReplicaReports) -> u64 {
+    let all = reports.of(partition.raft_group).iter().map(|(_, report)| report.bytes).max().unwrap_or(0);
     let newcomers = partition.target_replicas().iter().filter(|replica| partition.is_adding(replica));
-    newcomers.map(|replica| all - holding(partition, replica, found).map_or(0, |one| one.bytes)).sum()
+    newcomers.map(|replica| all - report(partition, replica, reports).map_or(0, |one| one.bytes)).sum()
 }
 
 /// Nodes that hold something up, and what a person can do.
@@ -44,7 +48,7 @@ pub(super) fn obstacles(
     view: &MetadataView,
     state: &PlanState,
     reassigning: &[&Partition],
-    found: &Surveyed,
+    reports: &ReplicaReports,
 ) -> Vec<(NodeId, String)> {
     let shape = &state.shape;
     let obstacle = |node: &Node| {
@@ -62,7 +66,7 @@ pub(super) fn obstacles(
                 "node {id} has a full disk, and moves wait for it: give it room, or take them back"
             ));
         }
-        let is_stranded = |one: &&Partition| awaits(one) && found.leader(one.raft_group).is_none();
+        let is_stranded = |one: &&Partition| awaits(one) && reports.leader(one.raft_group).is_none();
         if reassigning.iter().any(is_stranded) {
             return Some(format!(
                 "node {id} waits for partitions without a leader: start the nodes that are away, or see `flumen cluster recover`"
@@ -70,7 +74,7 @@ pub(super) fn obstacles(
         }
         let must_be_empty = node.state != NodeState::Active || shape.dead.contains(&id);
         let (led, leaderless): (Vec<&Partition>, Vec<_>) =
-            reassigning.iter().partition(|one| found.leader(one.raft_group).is_some());
+            reassigning.iter().partition(|one| reports.leader(one.raft_group).is_some());
         if !(must_be_empty && state.steps.is_empty() && led.is_empty()) {
             return None;
         }

@@ -21,8 +21,8 @@ const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_POLLS_MAX: usize = 500;
 
 impl<B: IoBackend> ShardService<B> {
-    pub(crate) async fn survey(self: Rc<Self>, request: Survey) -> Result<Vec<Holding>> {
-        self.shard.survey(request).await
+    pub(crate) async fn replica_report(self: Rc<Self>, request: Survey) -> Result<Vec<Holding>> {
+        self.shard.replica_report(request).await
     }
 
     pub(crate) async fn elect(self: Rc<Self>, request: Elect) -> Result<Vec<Result<()>>> {

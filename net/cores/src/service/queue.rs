@@ -2,7 +2,7 @@
 
 use super::ShardService;
 use super::fetch::Waiting;
-use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStanding};
+use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 use crate::share::AcquireOutcome;
 use flumen_engine::shares::{Holder, Share};
 use flumen_engine::{AcquireLimits, AcquireResult, Partition, Watcher};
@@ -164,19 +164,19 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.leave_queue(&partition, ask.line).await
     }
 
-    pub(crate) async fn count_queues(self: Rc<Self>, ask: CountQueues) -> Result<Vec<Result<QueueStanding>>> {
-        let mut standings = Vec::with_capacity(ask.0.len());
+    pub(crate) async fn count_queues(self: Rc<Self>, ask: CountQueues) -> Result<Vec<Result<QueueStatus>>> {
+        let mut statuses = Vec::with_capacity(ask.0.len());
         for raft_group in ask.0 {
-            let standing = match self.partition(raft_group, None) {
+            let status = match self.partition(raft_group, None) {
                 Ok(partition) => self.count(&partition).await,
                 Err(error) => Err(error),
             };
-            standings.push(standing);
+            statuses.push(status);
         }
-        Ok(standings)
+        Ok(statuses)
     }
 
-    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStanding> {
+    async fn count(&self, partition: &Rc<Partition<B>>) -> Result<QueueStatus> {
         let end = partition.readable_end()?;
         let owner = self.shard.owner_of(partition)?;
         let (counts, first) = self.shard.share_counts(partition, &owner.name)?.unwrap_or_default();
@@ -184,6 +184,6 @@ impl<B: IoBackend> ShardService<B> {
         let oldest = oldest.first().and_then(|run| Batches::new(run).next());
         let since = oldest
             .map(|batch| if batch.is_append_time() { batch.max_timestamp() } else { batch.base_timestamp() });
-        Ok(QueueStanding { counts, first, end, since })
+        Ok(QueueStatus { counts, first, end, since })
     }
 }

@@ -3,7 +3,7 @@
 use super::ShardService;
 use super::queue::Manner;
 use crate::fetching::only;
-use crate::queue::QueueStanding;
+use crate::queue::QueueStatus;
 use crate::request::ChangeMetadata;
 use crate::router::closing;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
@@ -68,12 +68,12 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) async fn count_shared(
         self: Rc<Self>,
         ask: CountShared,
-    ) -> Result<Vec<Result<Option<QueueStanding>>>> {
+    ) -> Result<Vec<Result<Option<QueueStatus>>>> {
         let count = |group| {
             let partition = self.partition(group, None)?;
             let (counts, end) =
                 (self.shard.share_counts(&partition, &ask.share)?, partition.high_watermark());
-            Ok(counts.map(|(counts, first)| QueueStanding { counts, first, end, since: None }))
+            Ok(counts.map(|(counts, first)| QueueStatus { counts, first, end, since: None }))
         };
         Ok(ask.raft_groups.into_iter().map(count).collect())
     }

@@ -136,7 +136,7 @@ mod tests {
             shard: flumen_model::ShardId(0),
             partitions: vec![PartitionEnd { topic, number, log_start, high_watermark }],
             partitions_corrupt: 0,
-            standing: None,
+            status: None,
             journal: Default::default(),
             journal_files_live: 0,
             journal_files_free: 0,

@@ -104,15 +104,15 @@ impl Scraper {
     /// Problems with which the node stays ready: it still serves what it can, and directs clients to other nodes.
     fn problems(&self) -> Vec<String> {
         let shards = || self.reports.iter().flat_map(|core| &core.shards);
-        let standings = || shards().filter_map(|shard| shard.standing.as_ref());
+        let statuses = || shards().filter_map(|shard| shard.status.as_ref());
         let full = shards().filter(|shard| shard.is_full);
         let full = full.map(|shard| format!("shard {} refuses records: its disk is full", shard.shard));
-        let controller = standings().any(|standing| standing.lacks_controller).then(|| {
+        let controller = statuses().any(|status| status.lacks_controller).then(|| {
             "no contact with a controller: this node is cut off, or most nodes are offline".to_owned()
         });
         let counts: [(&str, usize); 3] = [
-            ("partitions without a leader", standings().map(|standing| standing.leaderless).sum()),
-            ("replicas that are catching up", standings().map(|standing| standing.catching_up).sum()),
+            ("partitions without a leader", statuses().map(|status| status.leaderless).sum()),
+            ("replicas that are catching up", statuses().map(|status| status.catching_up).sum()),
             ("corrupt partitions", shards().map(|shard| shard.partitions_corrupt).sum()),
         ];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0);

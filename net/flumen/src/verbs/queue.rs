@@ -22,7 +22,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 #[derive(Serialize)]
-struct Purged {
+struct PurgeResult {
     name: String,
     records: u64,
 }
@@ -47,7 +47,7 @@ pub(super) fn is_queue(topic: &TopicMetadata) -> bool {
 
 /// How a queue stands.
 #[derive(Serialize, Default)]
-struct Standing {
+struct QueueStats {
     name: String,
     ready: u64,
     lent: u64,
@@ -60,8 +60,8 @@ struct Standing {
 }
 
 #[derive(Serialize)]
-struct Standings {
-    queues: Vec<Standing>,
+struct QueueStatsList {
+    queues: Vec<QueueStats>,
 }
 
 fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
@@ -76,16 +76,16 @@ fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
     topics.retain(is_queue);
     let (mut admin, now) = (Client::of_servers(servers.clone(), settings()).admin()?, now());
     let queues: Vec<_> =
-        topics.iter().map(|topic| standing(&mut admin, topic, now)).collect::<Result<_>>()?;
+        topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());
     // The counts in JSON are numbers, which cannot say "unknown".
     if error.is_none() || form != Form::Json {
-        form.answer(&Standings { queues }, table);
+        form.answer(&QueueStatsList { queues }, table);
     }
     error.map_or(Ok(()), Err)
 }
 
-fn standing(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result<Standing> {
+fn queue_stats(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result<QueueStats> {
     let found = admin.describe_queue(&topic.name)?;
     let error = found.iter().enumerate().find_map(|(number, queue)| {
         let (name, code) = (&topic.name, queue.error?);
@@ -96,7 +96,7 @@ fn standing(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result
     });
     let sum = |part: fn(&QueueDescription) -> u64| found.iter().map(part).sum();
     let since = found.iter().filter_map(|queue| queue.since).min();
-    Ok(Standing {
+    Ok(QueueStats {
         name: topic.name.clone(),
         ready: sum(|queue| queue.ready),
         lent: sum(|queue| queue.lent),
@@ -107,12 +107,12 @@ fn standing(admin: &mut Admin, topic: &TopicMetadata, now: UnixMillis) -> Result
     })
 }
 
-fn table(standings: &Standings) -> String {
+fn table(stats: &QueueStatsList) -> String {
     let right = Side::Right;
     let columns =
         [("queue", Side::Left), ("ready", right), ("lent", right), ("waiting", right), ("dead", right)];
     let mut table = Table::new(&[&columns[..], &[("oldest", right)]].concat());
-    for queue in &standings.queues {
+    for queue in &stats.queues {
         if queue.error.is_some() {
             table.row::<6>(std::array::from_fn(|column| {
                 if column == 0 { &queue.name } else { units::UNKNOWN }.to_owned()
@@ -162,7 +162,7 @@ fn purge(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
         let log_start = ask.shard(partition.shard, &trim)?.log_start;
         records += log_start.0.saturating_sub(state.log_start.0);
     }
-    let purged = Purged { name: name.to_owned(), records };
+    let purged = PurgeResult { name: name.to_owned(), records };
     form.answer(&purged, |it| format!("deleted {} of {}\n", units::counted(it.records, "record"), it.name));
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::groups::{GROUP_OPERATIONS, owned};
 use super::{name_of, outcome, partition, refusal, signed, text};
 use crate::connection::Connection;
 use bytes::Bytes;
-use flumen_cores::{QueueStanding, only};
+use flumen_cores::{QueueStatus, only};
 use flumen_engine::groups::{
     AlterShareGroup, ConsumerDescription, DescribeShareGroups, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat,
@@ -148,7 +148,7 @@ impl<B: IoBackend> Connection<B> {
         let offset = |name: &str, number| {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {
-                Ok(Ok(Some(QueueStanding { counts, first, .. }))) => {
+                Ok(Ok(Some(QueueStatus { counts, first, .. }))) => {
                     let lag = signed(counts.ready + counts.acquired + counts.waiting + counts.dead);
                     PartitionOffset { start: signed(first.0), lag, ..unknown }
                 }

@@ -274,7 +274,7 @@ impl Nodes {
         let (mut controller, mut coordinator) = (None, None);
         for node in (0..MACHINES).filter(|node| self.runs(*node)) {
             let report = self.report(node).await;
-            let standing = report.shards[0].standing.as_ref();
+            let standing = report.shards[0].status.as_ref();
             controller = controller.or(standing.filter(|one| one.controls == Some(true)).map(|_| node));
             coordinator = coordinator.or((report.groups_count > 0).then_some(node));
         }
@@ -284,7 +284,7 @@ impl Nodes {
     /// How many partitions have no leader, as a node knows.
     pub async fn leaderless(&self, node: usize) -> usize {
         let report = self.report(node).await;
-        report.shards.iter().filter_map(|shard| shard.standing.as_ref()).map(|one| one.leaderless).sum()
+        report.shards.iter().filter_map(|shard| shard.status.as_ref()).map(|one| one.leaderless).sum()
     }
 
     /// Positions that the coordinator has.

@@ -196,7 +196,7 @@ fn a_directory_has_taken_on_clusters_before_a_log_in_it_begins_anew() {
 fn a_reference_that_this_build_cannot_read_is_refused_with_a_sentence() {
     run(&MemWorld::new(), 1, |_| async move {
         let frame = Frame { kind: FrameKind::Reference, ..frames::of_reset(RAFT_GROUP, 0) };
-        let mut survey = Survey::new(&Quiet);
+        let mut survey = CheckpointScan::new(&Quiet);
         survey.on_write(Lsn(8192), &[ScannedFrame { lsn: Lsn(8192), frame }]);
         let error = survey.after_write().await.expect_err("this build cannot read them");
         assert!(

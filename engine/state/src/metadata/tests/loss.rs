@@ -4,13 +4,13 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-fn standing(raft_group: &Group, offline: &[u32]) -> Standing {
-    raft_group.machine.view().standing(|node| !offline.contains(&node.0))
+fn standing(raft_group: &Group, offline: &[u32]) -> Availability {
+    raft_group.machine.view().availability(|node| !offline.contains(&node.0))
 }
 
 /// How many partitions stop with each node that is alive.
-fn stop_with(standing: &Standing) -> Vec<(u32, usize)> {
-    standing.stop_with.iter().map(|(node, partitions)| (node.0, *partitions)).collect()
+fn stop_with(standing: &Availability) -> Vec<(u32, usize)> {
+    standing.unavailable_without.iter().map(|(node, partitions)| (node.0, *partitions)).collect()
 }
 
 #[test]
@@ -19,13 +19,13 @@ fn of_three_nodes_any_may_die_and_only_what_wished_for_one_replica_stops() {
     raft_group.create("orders", 6);
     raft_group.create_replicated("one", 3, 1).expect("three nodes give it");
     let all = standing(&raft_group, &[]);
-    assert_eq!((all.stopped, all.single_by_wish, all.replicas_missing), (0, 3, 0));
+    assert_eq!((all.unavailable, all.single_replica, all.replicas_missing), (0, 3, 0));
     assert_eq!(stop_with(&all), [(1, 1), (2, 1), (3, 1)]);
     let two = standing(&raft_group, &[2]);
-    assert_eq!((two.stopped, two.single_by_wish, two.replicas_missing), (1, 3, 7));
+    assert_eq!((two.unavailable, two.single_replica, two.replicas_missing), (1, 3, 7));
     assert_eq!(stop_with(&two), [(1, 7), (3, 7)], "the next one stops everything that it has a part in");
     let one = standing(&raft_group, &[2, 3]);
-    assert_eq!((one.stopped, one.replicas_missing, stop_with(&one)), (8, 14, vec![(1, 1)]));
+    assert_eq!((one.unavailable, one.replicas_missing, stop_with(&one)), (8, 14, vec![(1, 1)]));
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn of_two_nodes_everything_stops_with_the_first_and_nothing_with_the_second() {
     raft_group.create("orders", 4);
     assert_eq!(stop_with(&standing(&raft_group, &[])), [(1, 4), (2, 0)]);
     let copy_away = standing(&raft_group, &[2]);
-    assert_eq!((copy_away.stopped, copy_away.replicas_missing), (0, 4));
-    assert_eq!(standing(&raft_group, &[1]).stopped, 4);
+    assert_eq!((copy_away.unavailable, copy_away.replicas_missing), (0, 4));
+    assert_eq!(standing(&raft_group, &[1]).unavailable, 4);
 }
 
 #[test]
@@ -45,7 +45,11 @@ fn a_node_that_is_alone_misses_nothing_and_wishes_for_nothing_less() {
     let stop_with = BTreeMap::from([(NodeId::FIRST, 4)]);
     assert_eq!(
         standing(&raft_group, &[]),
-        Standing { lost_with: stop_with.clone(), stop_with, ..Standing::default() }
+        Availability {
+            lost_with: stop_with.clone(),
+            unavailable_without: stop_with,
+            ..Availability::default()
+        }
     );
 }
 
@@ -63,7 +67,7 @@ proptest! {
         let now = standing(&raft_group, &offline);
         for (node, partitions) in stop_with(&now) {
             let then = standing(&raft_group, &[&offline[..], &[node]].concat());
-            prop_assert_eq!(then.stopped, now.stopped + partitions);
+            prop_assert_eq!(then.unavailable, now.unavailable + partitions);
         }
     }
 }

@@ -1,37 +1,37 @@
 //! How the node stands in its cluster. Nothing of one that is alone.
 
 use super::{Family, Labels, Value};
-use flumen_engine::Behind;
-use flumen_node::{CoreReport, ShardReport, ShardStanding};
+use flumen_engine::ReplicaLag;
+use flumen_node::{CoreReport, ShardReport, ShardStatus};
 use prometheus_client::registry::Unit;
 
 pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
     let shards = || {
         let all = super::shards(cores);
-        all.filter_map(|shard: &ShardReport| Some((shard.shard.to_string(), shard.standing.as_ref()?)))
+        all.filter_map(|shard: &ShardReport| Some((shard.shard.to_string(), shard.status.as_ref()?)))
     };
-    let each = |name, help, value: fn(&ShardStanding) -> usize| {
+    let each = |name, help, value: fn(&ShardStatus) -> usize| {
         let rows =
-            shards().map(|(shard, standing)| (vec![("shard", shard)], Value::Gauge(value(standing) as u64)));
+            shards().map(|(shard, status)| (vec![("shard", shard)], Value::Gauge(value(status) as u64)));
         Family { name, unit: None, help, rows: rows.collect() }
     };
-    let behind = |name, help, value: fn(&Behind) -> u64| {
-        let rows = shards().flat_map(|(shard, standing)| {
-            standing.behind.iter().map(move |(node, behind)| {
+    let behind = |name, help, value: fn(&ReplicaLag) -> u64| {
+        let rows = shards().flat_map(|(shard, status)| {
+            status.behind.iter().map(move |(node, behind)| {
                 let labels: Labels = vec![("shard", shard.clone()), ("node", node.to_string())];
                 (labels, Value::Gauge(value(behind)))
             })
         });
         Family { name, unit: None, help, rows: rows.collect() }
     };
-    let controls = shards().filter_map(|(_, standing)| standing.controls);
-    let records_missing = super::shards(cores).filter(|shard| shard.standing.is_some());
+    let controls = shards().filter_map(|(_, status)| status.controls);
+    let records_missing = super::shards(cores).filter(|shard| shard.status.is_some());
     let records_missing = records_missing
         .map(|shard| (vec![("shard", shard.shard.to_string())], Value::Gauge(shard.records_missing)));
     vec![
-        each("partitions_led", "Partitions that this node leads", |standing| standing.leads),
-        each("partitions_without_leader", "Partitions with a replica here that nobody leads", |standing| {
-            standing.leaderless
+        each("partitions_led", "Partitions that this node leads", |status| status.leads),
+        each("partitions_without_leader", "Partitions with a replica here that nobody leads", |status| {
+            status.leaderless
         }),
         behind(
             "replicas_behind",
@@ -49,7 +49,7 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
         each(
             "replicas_catching_up",
             "Replicas here that are still copying records from other nodes",
-            |standing| standing.catching_up,
+            |status| status.catching_up,
         ),
         Family {
             name: "catch_up_remaining_records",
@@ -69,9 +69,9 @@ pub(super) fn families(cores: &[CoreReport]) -> Vec<Family> {
 /// How this node's clock and configuration compare with the other nodes'.
 pub(super) fn agreement(cores: &[CoreReport]) -> Vec<Family> {
     let first =
-        super::shards(cores).filter_map(|shard| shard.standing.as_ref()).find(|one| one.controls.is_some());
-    let skew = first.and_then(|standing| standing.clock_skew_ms).map(|ms| Value::Seconds(ms as f64 / 1e3));
-    let mismatches = first.map(|standing| Value::Gauge(standing.mismatches.len() as u64));
+        super::shards(cores).filter_map(|shard| shard.status.as_ref()).find(|one| one.controls.is_some());
+    let skew = first.and_then(|status| status.clock_skew_ms).map(|ms| Value::Seconds(ms as f64 / 1e3));
+    let mismatches = first.map(|status| Value::Gauge(status.mismatches.len() as u64));
     let rows = |value: Option<Value>| value.into_iter().map(|value| (Labels::new(), value)).collect();
     vec![
         Family {

@@ -1,7 +1,7 @@
 //! The exposition byte for byte, and that the document and the dashboard speak of what there is.
 
 use super::*;
-use flumen_engine::{Behind, RetentionStatus, ShardStanding};
+use flumen_engine::{ReplicaLag, RetentionStatus, ShardStatus};
 use flumen_log::LogStats;
 use flumen_log::journal::Stats;
 use flumen_model::{Code, Error, NodeId, ShardId};
@@ -28,7 +28,7 @@ fn shard(number: u16) -> ShardReport {
         shard: ShardId(number),
         partitions: Vec::new(),
         partitions_corrupt: number.into(),
-        standing: Some(ShardStanding {
+        status: Some(ShardStatus {
             heartbeats: 0,
             leads: 2,
             available: 2,
@@ -37,7 +37,7 @@ fn shard(number: u16) -> ShardReport {
             lacks_controller: false,
             mismatches: Vec::new(),
             clock_skew_ms: (number == 0).then_some(-1500),
-            behind: BTreeMap::from([(NodeId(3), Behind { replicas: 4, out_of_sync: 3, entries_max: 5 })]),
+            behind: BTreeMap::from([(NodeId(3), ReplicaLag { replicas: 4, out_of_sync: 3, entries_max: 5 })]),
             controls: (number == 0).then_some(true),
         }),
         journal: Stats { writes: 1, appends: 2, bytes: 8192, padding: 100, ..Stats::default() },

@@ -9,9 +9,9 @@ use flumen_replication::Driver;
 use std::time::Duration;
 
 /// So many groups are looked at before others have their turn on this core.
-const AT_ONCE: usize = 128;
+const PARTITIONS_PER_YIELD: usize = 128;
 /// Between two steps of replicas that go on alone,
-const STEP_EVERY: Duration = Duration::from_millis(20);
+const STEP_INTERVAL: Duration = Duration::from_millis(20);
 /// and for all of them.
 const SEIZED_WITHIN: Duration = Duration::from_secs(20);
 
@@ -20,34 +20,34 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// The shard ends meanwhile.
-    pub async fn survey(&self, asked: Survey) -> Result<Vec<Holding>> {
+    pub async fn replica_report(&self, scope: Survey) -> Result<Vec<Holding>> {
         let state = self
             .internal_raft_groups()
-            .filter_map(|raft_group| self.with_replica(raft_group, |one| self.holding(one)));
-        let (view, mut holdings) = (self.view(), state.collect::<Vec<_>>());
-        for some in self.partitions().chunks(AT_ONCE) {
-            let meant = some.iter().filter(|one| match asked {
+            .filter_map(|raft_group| self.with_replica(raft_group, |one| self.replica_status(one)));
+        let (view, mut statuses) = (self.view(), state.collect::<Vec<_>>());
+        for some in self.partitions().chunks(PARTITIONS_PER_YIELD) {
+            let selected = some.iter().filter(|one| match scope {
                 Survey::Moving => {
                     view.partition(one.raft_group()).is_some_and(|(_, placed)| placed.reassignment.is_some())
                 }
                 Survey::Led => one.is_serving(),
                 Survey::All => true,
             });
-            holdings.extend(meant.map(|one| Holding {
+            statuses.extend(selected.map(|one| Holding {
                 bytes: one.bytes(),
                 bytes_per_second: one.load.bytes_per_second(),
-                ..self.holding(&**one)
+                ..self.replica_status(&**one)
             }));
             self.backend.yield_now().await;
         }
-        if asked == Survey::Moving {
+        if scope == Survey::Moving {
             // Others delete their copies on this word: no loss of power may bring a hole back.
             self.log.written().await;
         }
-        if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(holdings) }
+        if self.closing.get() { Err(Error::new(Code::Closed, "the node is closing")) } else { Ok(statuses) }
     }
 
-    fn holding(&self, replica: &dyn RaftReplica<B>) -> Holding {
+    fn replica_status(&self, replica: &dyn RaftReplica<B>) -> Holding {
         let (log, driver) = (replica.log(), replica.driver().borrow());
         let (raft_group, id) = (log.raft_group(), log.state().replica.0);
         let Some(driver) = driver.as_ref() else {
@@ -96,7 +96,7 @@ impl<B: IoBackend> Shard<B> {
                 self.with_replica(*raft_group, |replica| self.seize_one(replica)) != Some(true)
             });
             self.flush();
-            self.backend.sleep(STEP_EVERY).await;
+            self.backend.sleep(STEP_INTERVAL).await;
         }
         raft_groups.first().map_or(Ok(()), |raft_group| {
             Err(Error::new(

@@ -16,7 +16,7 @@ use super::report::{FileSpan, JournalCorruption, ScanVisitor, ScannedFrame, Torn
 use crate::ways;
 
 /// The conclusions so far.
-pub(crate) struct Survey<'v, V> {
+pub(crate) struct ScanClassifier<'v, V> {
     visitor: &'v mut V,
     /// The file being scanned.
     file: PathBuf,
@@ -27,12 +27,12 @@ pub(crate) struct Survey<'v, V> {
     file_end: Lsn,
     /// Whether the file being scanned has had nothing but marks.
     only_marks: bool,
-    pub(crate) totals: Totals,
+    pub(crate) totals: ScanTotals,
 }
 
 /// What a survey comes to.
 #[derive(Default)]
-pub(crate) struct Totals {
+pub(crate) struct ScanTotals {
     pub(crate) end: Lsn,
     pub(crate) durable: Lsn,
     pub(crate) torn: Option<Torn>,
@@ -43,10 +43,10 @@ pub(crate) struct Totals {
     pub(crate) corrupt_directories: u64,
 }
 
-impl<'v, V: ScanVisitor> Survey<'v, V> {
+impl<'v, V: ScanVisitor> ScanClassifier<'v, V> {
     /// Nothing seen so far.
-    pub(crate) fn new(visitor: &'v mut V) -> Survey<'v, V> {
-        Survey {
+    pub(crate) fn new(visitor: &'v mut V) -> ScanClassifier<'v, V> {
+        ScanClassifier {
             visitor,
             file: PathBuf::new(),
             first: Lsn(0),
@@ -54,7 +54,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
             frames_scratch: Vec::new(),
             file_end: Lsn(0),
             only_marks: true,
-            totals: Totals::default(),
+            totals: ScanTotals::default(),
         }
     }
 
@@ -67,8 +67,8 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
 
     /// An intact write; `write` are its bytes.
     pub(crate) fn write(&mut self, start: Lsn, write: &Bytes, found: &mut Found) {
-        self.proves(start);
-        self.settle(start);
+        self.note_durable(start);
+        self.close_region(start);
         let end = start.plus(write.len() as u64);
         (self.file_end, self.totals.end) = (end, end);
         self.frames_scratch.clear();
@@ -117,8 +117,8 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
 
     /// Everything below `end` was or may have been durable: a later file says so, or the file is cut short.
     pub(crate) fn seal(&mut self, end: Lsn) {
-        self.proves(end);
-        self.settle(end);
+        self.note_durable(end);
+        self.close_region(end);
     }
 
     /// The end of the writes in the file being scanned, and whether all it had were marks.
@@ -127,7 +127,7 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
     }
 
     /// Nothing follows.
-    pub(crate) fn finish(mut self) -> Totals {
+    pub(crate) fn finish(mut self) -> ScanTotals {
         let durable = self.totals.durable;
         if let Some(region) = self.region.take() {
             self.totals.torn = region.torn(durable);
@@ -140,11 +140,11 @@ impl<'v, V: ScanVisitor> Survey<'v, V> {
         self.totals
     }
 
-    fn proves(&mut self, lsn: Lsn) {
+    fn note_durable(&mut self, lsn: Lsn) {
         self.totals.durable = self.totals.durable.max(lsn);
     }
 
-    fn settle(&mut self, to: Lsn) {
+    fn close_region(&mut self, to: Lsn) {
         if let Some(region) = self.region.take() {
             self.report(region.corruption(to));
         }

@@ -9,42 +9,44 @@ use std::collections::BTreeMap;
 
 /// How partitions stand while some nodes may be away.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct Availability {
     /// Partitions that stand still: most of their voters are away.
-    pub stopped: usize,
+    pub unavailable: usize,
     /// For each node that is alive, how many partitions would stop with it that go on now.
-    pub stop_with: BTreeMap<NodeId, usize>,
+    pub unavailable_without: BTreeMap<NodeId, usize>,
     /// By node, how many partitions have acked records that no other one must have.
     pub lost_with: BTreeMap<NodeId, usize>,
     /// Partitions that have one replica because their topic asked for one: they stop with its node, whatever the others do.
-    pub single_by_wish: usize,
+    pub single_replica: usize,
     /// Replicas that are away, or that the cluster could give and has not made yet.
     pub replicas_missing: usize,
 }
 
 impl MetadataView {
     /// How partitions stand when these nodes are alive. Looks through all partitions: for status and metrics.
-    pub fn standing(&self, is_alive: impl Fn(NodeId) -> bool) -> Standing {
+    pub fn availability(&self, is_alive: impl Fn(NodeId) -> bool) -> Availability {
         let alive = self.nodes().iter().map(|node| node.id).filter(|node| is_alive(*node));
-        let mut standing =
-            Standing { stop_with: alive.map(|node| (node, 0)).collect(), ..Standing::default() };
+        let mut availability = Availability {
+            unavailable_without: alive.map(|node| (node, 0)).collect(),
+            ..Availability::default()
+        };
         let most = self.size().min(REPLICAS_MAX);
         for partition in self.partitions() {
-            standing.add(partition, if partition.is_single { 1 } else { most });
-            standing.single_by_wish += usize::from(partition.is_single);
+            availability.add(partition, if partition.is_single { 1 } else { most });
+            availability.single_replica += usize::from(partition.is_single);
         }
-        standing
+        availability
     }
 }
 
-impl Standing {
+impl Availability {
     fn add(&mut self, partition: &Partition, wanted: usize) {
         // Until a move is over, nobody counts on those that come.
         let places = partition
             .reassignment
             .as_ref()
             .map_or_else(|| partition.places(), |reassignment| reassignment.original.clone());
-        let is_alive = |(node, _): &&Place| self.stop_with.contains_key(node);
+        let is_alive = |(node, _): &&Place| self.unavailable_without.contains_key(node);
         let here = places.iter().filter(is_alive).count();
         self.replicas_missing += wanted.saturating_sub(here);
         let voters = if places.len() == 2 { &places[..1] } else { &places[..] };
@@ -54,10 +56,10 @@ impl Standing {
         let majority = voters.len() / 2 + 1;
         let voting: Vec<_> = voters.iter().filter(is_alive).map(|(node, _)| *node).collect();
         if voting.len() < majority {
-            self.stopped += 1;
+            self.unavailable += 1;
         } else if voting.len() == majority {
             for node in voting {
-                *self.stop_with.entry(node).or_default() += 1;
+                *self.unavailable_without.entry(node).or_default() += 1;
             }
         }
     }

@@ -28,7 +28,7 @@ pub(crate) fn add_to<B: IoBackend>(status: &mut Value, shard: &Shard<B>) {
             topics(&view, |topic| assigned(topic) > 1 && min_insync(topic) >= assigned(topic));
     }
     if view.is_cluster() {
-        status["cluster"] = in_cluster(shard, &view);
+        status["cluster"] = cluster_status(shard, &view);
     }
 }
 
@@ -44,9 +44,9 @@ fn topics(view: &MetadataView, matches: impl Fn(&Topic) -> bool) -> Value {
     json!({ "count": names.len(), "topics": names[..names.len().min(TOPICS_NAMED_MAX)] })
 }
 
-fn in_cluster<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
-    let standing = shard.standing();
-    let behind = standing.behind.iter().map(|(node, behind)| {
+fn cluster_status<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
+    let status = shard.status();
+    let behind = status.behind.iter().map(|(node, behind)| {
         json!({
             "node": node.0,
             "replicas": behind.replicas,
@@ -55,24 +55,24 @@ fn in_cluster<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
         })
     });
     let mut value = json!({
-        "leads": standing.leads,
-        "available": standing.available,
-        "catching_up": standing.catching_up,
-        "leaderless": standing.leaderless,
+        "leads": status.leads,
+        "available": status.available,
+        "catching_up": status.catching_up,
+        "leaderless": status.leaderless,
         "behind": behind.collect::<Vec<_>>(),
         "records_missing": shard.records_missing(),
     });
     if shard.control().is_some() {
-        value["whole"] = whole(shard, view);
-        value["clock_skew_ms"] = standing.clock_skew_ms.into();
-        value["mismatches"] = standing.mismatches.iter().map(ToString::to_string).collect();
+        value["whole"] = cluster_overview(shard, view);
+        value["clock_skew_ms"] = status.clock_skew_ms.into();
+        value["mismatches"] = status.mismatches.iter().map(ToString::to_string).collect();
     }
     value
 }
 
 /// What shard 0 knows of all nodes.
-fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
-    let standing = view.standing(|node| view.node(node).is_some_and(|node| !node.offline));
+fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
+    let status = view.availability(|node| view.node(node).is_some_and(|node| !node.offline));
     let by_node = |counts: &BTreeMap<NodeId, usize>| {
         Value::from_iter(counts.iter().map(|(node, count)| (node.to_string(), *count)))
     };
@@ -85,21 +85,21 @@ fn whole<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Value {
         "id": view.birth().map(|birth| birth.cluster.to_string()),
         "controller": shard.leader_of(RaftGroupId::METADATA).map(|node| node.0),
         "coordinator": shard.leader_of(RaftGroupId::POSITIONS).map(|node| node.0),
-        "nodes": view.nodes().iter().map(|node| of_node(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),
+        "nodes": view.nodes().iter().map(|node| node_status(node, held.get(&node.id).copied().unwrap_or(0))).collect::<Vec<_>>(),
         "partitions": view.partition_count(),
-        "stopped": standing.stopped,
-        "stop_with": by_node(&standing.stop_with),
-        "lost_with": by_node(&standing.lost_with),
+        "stopped": status.unavailable,
+        "stop_with": by_node(&status.unavailable_without),
+        "lost_with": by_node(&status.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),
         "moving": view.partitions().filter(|partition| partition.reassignment.is_some()).count(),
         "unfinalized": shard.unfinalized().map(Feature::what).collect::<Vec<_>>(),
-        "replicas_missing": standing.replicas_missing,
+        "replicas_missing": status.replicas_missing,
         "topics_with_one_replica": single["topics"],
         "topics_with_one_replica_count": single["count"],
     })
 }
 
-fn of_node(node: &Node, replicas: usize) -> Value {
+fn node_status(node: &Node, replicas: usize) -> Value {
     let at = Address::to_string;
     let addresses = node.addresses.as_ref();
     json!({

@@ -8,27 +8,27 @@ use serde_json::Value;
 use std::net::SocketAddr;
 
 /// Entries that a replica may lack under load without being behind: what is under way in half a second.
-const UNDER_WAY: u64 = 100;
+const IN_FLIGHT_ENTRIES: u64 = 100;
 
 /// One node, by its own word and that of the leaders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct NodeStatus {
     /// It takes no records for want of room.
     pub(super) is_full: bool,
     /// It lacks records that others have.
     pub(super) is_behind: bool,
     /// It fetches them from their segments.
-    pub(super) is_filled: bool,
+    pub(super) is_catching_up: bool,
 }
 
-impl Standing {
+impl NodeStatus {
     /// Asks all nodes about one of them, by its place from 0.
-    pub(super) fn ask(nodes: &[SocketAddr], node: usize) -> Result<Standing> {
-        let mut standing = Standing::default();
+    pub(super) fn ask(nodes: &[SocketAddr], node: usize) -> Result<NodeStatus> {
+        let mut status = NodeStatus::default();
         for (at, address) in nodes.iter().enumerate() {
-            shards(*address)?.iter().for_each(|shard| standing.add(shard, at, node));
+            shards(*address)?.iter().for_each(|shard| status.add(shard, at, node));
         }
-        Ok(standing)
+        Ok(status)
     }
 
     /// Adds what a shard of the node `by` says.
@@ -37,12 +37,12 @@ impl Standing {
         let cluster = &shard["cluster"];
         if by == node {
             self.is_full |= shard["full"] == true;
-            self.is_filled |= number(&cluster["records_missing"]) > 0;
-            self.is_behind |= self.is_filled;
+            self.is_catching_up |= number(&cluster["records_missing"]) > 0;
+            self.is_behind |= self.is_catching_up;
         }
         let behind = cluster["behind"].as_array().into_iter().flatten();
         let lacks = behind.filter(|behind| number(&behind["node"]) == node as u64 + 1);
-        self.is_behind |= lacks.map(|behind| number(&behind["entries_max"])).max() > Some(UNDER_WAY);
+        self.is_behind |= lacks.map(|behind| number(&behind["entries_max"])).max() > Some(IN_FLIGHT_ENTRIES);
     }
 }
 
@@ -67,17 +67,17 @@ mod tests {
     #[test]
     fn a_node_is_full_by_its_own_word_and_behind_by_anybodys() {
         let said = |by, state| {
-            let mut standing = Standing::default();
-            standing.add(&state, by, 1);
-            (standing.is_full, standing.is_behind)
+            let mut status = NodeStatus::default();
+            status.add(&state, by, 1);
+            (status.is_full, status.is_behind)
         };
         assert_eq!(said(1, json!({ "full": true, "cluster": { "records_missing": 0 } })), (true, false));
         assert_eq!(said(0, json!({ "full": true, "cluster": { "records_missing": 7 } })), (false, false));
         assert_eq!(said(1, json!({ "full": false, "cluster": { "records_missing": 7 } })), (false, true));
         let behind =
             |node, entries| json!({ "cluster": { "behind": [{ "node": node, "entries_max": entries }] } });
-        assert_eq!(said(0, behind(2, UNDER_WAY)), (false, false));
-        assert_eq!(said(0, behind(2, UNDER_WAY + 1)), (false, true));
-        assert_eq!(said(0, behind(3, UNDER_WAY + 1)), (false, false));
+        assert_eq!(said(0, behind(2, IN_FLIGHT_ENTRIES)), (false, false));
+        assert_eq!(said(0, behind(2, IN_FLIGHT_ENTRIES + 1)), (false, true));
+        assert_eq!(said(0, behind(3, IN_FLIGHT_ENTRIES + 1)), (false, false));
     }
 }

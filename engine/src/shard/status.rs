@@ -16,7 +16,7 @@ const SCAN_PARTITIONS: usize = 128;
 
 /// See the head of this file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ShardStanding {
+pub struct ShardStatus {
     /// Partitions that are led here.
     pub leads: usize,
     /// Those of them that are available: the leader has all records and hears from a majority.
@@ -26,7 +26,7 @@ pub struct ShardStanding {
     /// Replicas here that are still copying records from other nodes.
     pub catching_up: usize,
     /// By node: its replicas of the Raft groups led here that lack committed entries or are out of sync.
-    pub behind: BTreeMap<NodeId, Behind>,
+    pub behind: BTreeMap<NodeId, ReplicaLag>,
     /// Heartbeats and their answers that have left since the start.
     pub heartbeats: u64,
     /// On shard 0, whether it leads the metadata.
@@ -41,7 +41,7 @@ pub struct ShardStanding {
 
 /// Replicas that lack something.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Behind {
+pub struct ReplicaLag {
     /// How many.
     pub replicas: usize,
     /// How many of them are out of sync: silent, lagging by over an election timeout, copying records, or on a full or slow disk.
@@ -52,23 +52,23 @@ pub struct Behind {
 
 impl<B: IoBackend> Shard<B> {
     /// How its groups stand now.
-    pub fn standing(&self) -> ShardStanding {
-        let mut standing = ShardStanding { heartbeats: self.heartbeats.get(), ..ShardStanding::default() };
-        self.partitions().iter().for_each(|partition| standing.add(&**partition));
+    pub fn status(&self) -> ShardStatus {
+        let mut status = ShardStatus { heartbeats: self.heartbeats.get(), ..ShardStatus::default() };
+        self.partitions().iter().for_each(|partition| status.add(&**partition));
         if let Some(control) = &self.control {
-            standing.add_followers(&control.metadata);
-            standing.add_followers(&control.offsets);
+            status.add_followers(&control.metadata);
+            status.add_followers(&control.offsets);
             let controller = self.leader_of(RaftGroupId::METADATA);
-            standing.controls = Some(controller == Some(self.node));
-            standing.lacks_controller = controller.is_none();
+            status.controls = Some(controller == Some(self.node));
+            status.lacks_controller = controller.is_none();
             control.with_retention_coordinator(|retention| {
                 let skews = retention.clock_skews(self.backend.now(), UnixMillis(self.backend.wall_ms()));
                 // Without another node's clock there is nothing to compare with.
-                standing.clock_skew_ms = skews.get(&self.node).copied().filter(|_| skews.len() > 1);
-                standing.mismatches = retention.mismatches();
+                status.clock_skew_ms = skews.get(&self.node).copied().filter(|_| skews.len() > 1);
+                status.mismatches = retention.mismatches();
             });
         }
-        standing
+        status
     }
 
     /// The nodes that are outside the ISR of each partition led here.
@@ -111,7 +111,7 @@ impl<B: IoBackend> Shard<B> {
     }
 }
 
-impl ShardStanding {
+impl ShardStatus {
     fn add<B: IoBackend>(&mut self, replica: &dyn RaftReplica<B>) {
         self.catching_up += usize::from(!replica.log().is_complete());
         if let Some(driver) = replica.driver().borrow().as_ref() {
