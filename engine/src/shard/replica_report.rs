@@ -13,7 +13,7 @@ const PARTITIONS_PER_YIELD: usize = 128;
 /// Between two steps of replicas that go on alone,
 const STEP_INTERVAL: Duration = Duration::from_millis(20);
 /// and for all of them.
-const SEIZED_WITHIN: Duration = Duration::from_secs(20);
+const FORCE_RECONFIGURE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<B: IoBackend> Shard<B> {
     /// What some of its replicas have.
@@ -81,19 +81,22 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// It takes too long; it may be repeated.
-    pub async fn seize(&self, given_up: Vec<(RaftGroupId, Vec<(Offset, Offset)>)>) -> Result<()> {
-        let mut raft_groups: Vec<RaftGroupId> = given_up.iter().map(|(raft_group, _)| *raft_group).collect();
-        let until = self.backend.now().plus(SEIZED_WITHIN);
+    pub async fn force_reconfigure(
+        &self,
+        abandoned: Vec<(RaftGroupId, Vec<(Offset, Offset)>)>,
+    ) -> Result<()> {
+        let mut raft_groups: Vec<RaftGroupId> = abandoned.iter().map(|(raft_group, _)| *raft_group).collect();
+        let until = self.backend.now().plus(FORCE_RECONFIGURE_TIMEOUT);
         raft_groups.iter().for_each(|raft_group| {
             tracing::warn!(
                 group = raft_group.0,
                 "a replica goes on alone by order: what only others had is lost"
             )
         });
-        self.copies.abandoned.borrow_mut().extend(given_up);
+        self.copies.abandoned.borrow_mut().extend(abandoned);
         while !raft_groups.is_empty() && self.backend.now() < until && !self.closing.get() {
             raft_groups.retain(|raft_group| {
-                self.with_replica(*raft_group, |replica| self.seize_one(replica)) != Some(true)
+                self.with_replica(*raft_group, |replica| self.force_reconfigure_one(replica)) != Some(true)
             });
             self.flush();
             self.backend.sleep(STEP_INTERVAL).await;
@@ -109,12 +112,12 @@ impl<B: IoBackend> Shard<B> {
         })
     }
 
-    fn seize_one(&self, replica: &dyn RaftReplica<B>) -> bool {
+    fn force_reconfigure_one(&self, replica: &dyn RaftReplica<B>) -> bool {
         let mut driver = replica.driver().borrow_mut();
-        let is_given_up =
+        let is_abandoned =
             |range: &(Offset, Offset)| self.copies.next_chunk(replica.log().raft_group(), *range).1;
-        let is_sole = !replica.log().missing().first().is_some_and(is_given_up)
-            && driver.as_mut().is_some_and(Driver::seize);
+        let is_sole = !replica.log().missing().first().is_some_and(is_abandoned)
+            && driver.as_mut().is_some_and(Driver::force_reconfigure);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));
         self.mark(replica);
         is_sole

@@ -23,7 +23,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyAnswer)> {
         Append Fetch Hurry OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers HandOver Describe
         GroupImage MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
-        AcquireShared AcknowledgeShared CountShared ResetShared Survey Elect Seize Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
+        AcquireShared AcknowledgeShared CountShared ResetShared Survey Elect ForceReconfigure Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader
         OutOfSync
     }
 }

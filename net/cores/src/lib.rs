@@ -27,7 +27,7 @@ pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
 pub use lines::{Ends, Lines, weave};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-pub use reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
+pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 pub use request::{
     AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
     DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,

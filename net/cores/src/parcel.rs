@@ -153,7 +153,7 @@ kinds! {
     21 ResetShared;
     22 Survey;
     23 Elect;
-    24 Seize;
+    24 ForceReconfigure;
     25 Leaderships;
     26 OutOfSync;
     27 EpochsAt;

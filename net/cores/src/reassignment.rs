@@ -23,7 +23,7 @@ pub struct Elect(pub Vec<RaftGroupId>);
 
 /// Has the shard's replicas of groups go on as their only voters: the others are lost. Each comes with the records that nobody has.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-pub struct Seize(pub Vec<(RaftGroupId, Vec<(Offset, Offset)>)>);
+pub struct ForceReconfigure(pub Vec<(RaftGroupId, Vec<(Offset, Offset)>)>);
 
 /// Asks a node what it leads. Answered when that is not the version that the asker knows, or after a while.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]

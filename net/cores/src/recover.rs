@@ -2,7 +2,7 @@
 //! Of each group that cannot have a leader any more, the replica with the newest log becomes the only voter; from there the cluster
 //! heals as after any loss. It may be cut short and repeated.
 
-use crate::reassignment::{ReplicaReports, Seize};
+use crate::reassignment::{ForceReconfigure, ReplicaReports};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use crate::request::{ChangeMetadata, MetadataVersion};
 use crate::router::{CONTROLLER, Router};
@@ -121,7 +121,7 @@ impl<B: IoBackend> Router<B> {
             }
         }
         for ((node, shard), raft_groups) in kept {
-            self.ask_at(node, shard, Seize(raft_groups)).await?;
+            self.ask_at(node, shard, ForceReconfigure(raft_groups)).await?;
         }
         for some in empty.chunks(PARTITIONS_PER_COMMAND) {
             self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;

@@ -6,7 +6,7 @@ use crate::NoteReader;
 use crate::fetching::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
+use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 use crate::service::ShardService;
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -313,7 +313,7 @@ requests! {
     ResetShared(ResetShared) -> Vec<Result<()>>, by reset_shared;
     Survey(Survey) -> Vec<Holding>, by replica_report;
     Elect(Elect) -> Vec<Result<()>>, by elect;
-    Seize(Seize) -> (), by seize;
+    ForceReconfigure(ForceReconfigure) -> (), by force_reconfigure;
     Leaderships(Leaderships) -> LedThere, by leaderships;
     OutOfSync(OutOfSync) -> OutOfSyncReport, by out_of_sync;
     EpochsAt(EpochsAt) -> Vec<Result<Option<u32>>>, by epochs_at;

@@ -91,7 +91,7 @@ impl Driver {
 
     /// Makes the next step to being the only voter without anybody's consent, and says whether it is. All that its log has counts as
     /// committed. **What only others had is lost**; no replica with a newer log may ever be heard again.
-    pub fn seize(&mut self) -> bool {
+    pub fn force_reconfigure(&mut self) -> bool {
         let (conf, own, last) = (self.conf(), self.config.id, self.last_index());
         let is_sole = conf.voters == [own] && !conf.is_joint();
         if is_sole && (self.is_leader() || self.applied == last) {

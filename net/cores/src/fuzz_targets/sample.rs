@@ -5,7 +5,7 @@ use crate::NoteReader;
 use crate::Ticket;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
+use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage, GrowTopic,
@@ -115,7 +115,7 @@ tuples! { (A B) (A B C) }
 wrappers! {
     RaftGroupId NodeId Offset PartitionNumber ProducerId ShardId UnixMillis Hurry OffsetsByTime EpochEnds DeleteRecords
     LeaderEpochs DiskBytes Producers Describe DeleteTopic ChangeMetadata GroupImage Member CountQueues
-    EpochsAt Elect Seize Leaderships Reassign ConsumerSettings
+    EpochsAt Elect ForceReconfigure Leaderships Reassign ConsumerSettings
 }
 structs! {
     DefaultsRequest { announcement digest }

@@ -5,7 +5,7 @@ use super::{Opened, malformed};
 use crate::NoteReader;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
-use crate::reassignment::{Elect, Leaderships, LedThere, Reassign, Seize};
+use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe,
     Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver, Hurry,
@@ -78,7 +78,7 @@ archived! {
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,
     AcquireShared, AcknowledgeShared, CountShared, ResetShared, ShareHeartbeat, DescribeShareGroups, AlterShareGroup,
-    Survey, Elect, Seize, Leaderships, OutOfSync, Order, Reassign, NoteReader,
+    Survey, Elect, ForceReconfigure, Leaderships, OutOfSync, Order, Reassign, NoteReader,
     DefaultsRequest, EpochsAt, ClearOffsets, AlterGroupSettings, ListGroupSettings,
     // Answers.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,

@@ -1,7 +1,7 @@
 //! What people order of the controller: it is written into the metadata, and the steward sees to it from there.
 
 use super::ShardService;
-use crate::reassignment::{Elect, Reassign, Seize};
+use crate::reassignment::{Elect, ForceReconfigure, Reassign};
 use crate::reassignment_manager::PARTITIONS_PER_COMMAND;
 use flumen_engine::metadata::{
     Assignment, Command, Metadata, MetadataView, Node, NodeState, Partition, Place, ReplicationFactor,
@@ -29,8 +29,8 @@ impl<B: IoBackend> ShardService<B> {
         Ok(self.shard.elect(&request.0).await)
     }
 
-    pub(crate) async fn seize(self: Rc<Self>, request: Seize) -> Result<()> {
-        self.shard.seize(request.0).await
+    pub(crate) async fn force_reconfigure(self: Rc<Self>, request: ForceReconfigure) -> Result<()> {
+        self.shard.force_reconfigure(request.0).await
     }
 
     pub(crate) async fn admin_operation(self: Rc<Self>, operation: Order) -> Result<Progress> {
