@@ -92,7 +92,7 @@ pub struct Partition<B: IoBackend> {
     /// Oldest first: of workers that compete for a record, the one that has waited longest gets it.
     watchers: RefCell<BTreeMap<usize, Watching>>,
     pub(crate) dirty: Cell<bool>,
-    pub(crate) rests: Cell<bool>,
+    pub(crate) quiesced: Cell<bool>,
     told: Cell<(ReplicaId, Term)>,
     /// A log start offset and the leader epoch of its batch, cached because it takes a disk read.
     pub(crate) start_epoch: Cell<Option<(Offset, u32)>>,
@@ -133,7 +133,7 @@ impl<B: IoBackend> Partition<B> {
             replicas: RefCell::default(),
             watchers: RefCell::default(),
             dirty: Cell::new(false),
-            rests: Cell::new(false),
+            quiesced: Cell::new(false),
             told: Cell::default(),
             start_epoch: Cell::default(),
             closed: Cell::new(false),

@@ -20,7 +20,7 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     /// Whether it stands among the groups that the next flush looks at.
     fn dirty(&self) -> &Cell<bool>;
     /// Whether the shard's clock has put it aside until something happens.
-    fn rests(&self) -> &Cell<bool>;
+    fn quiesced(&self) -> &Cell<bool>;
     /// The leader and the term that others were told of.
     fn told(&self) -> &Cell<(ReplicaId, Term)>;
     /// These entries go to the journal now.

@@ -113,7 +113,7 @@ pub struct Shard<B: IoBackend> {
     /// The last tick, while there are any.
     awake_at: Cell<Option<u64>>,
     /// Those of them in which nothing happens.
-    resting: RefCell<BTreeMap<RaftGroupId, Timed>>,
+    quiesced: RefCell<BTreeMap<RaftGroupId, Timed>>,
     /// Signs of life that have left.
     heartbeats: Cell<u64>,
     /// Which shards of other nodes are there.

@@ -66,7 +66,7 @@ pub struct ReplicatedStateMachine<B: IoBackend, M: StateMachine> {
     opened: Option<(Index, Term)>,
     recent: RefCell<Recent>,
     pub(crate) dirty: Cell<bool>,
-    pub(crate) rests: Cell<bool>,
+    pub(crate) quiesced: Cell<bool>,
     told: Cell<(ReplicaId, Term)>,
 }
 
@@ -90,7 +90,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
             turned: Notify::new(),
             recent: RefCell::new(recent),
             dirty: Cell::new(false),
-            rests: Cell::new(false),
+            quiesced: Cell::new(false),
             told: Cell::default(),
         }
     }
@@ -209,8 +209,8 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         &self.dirty
     }
 
-    fn rests(&self) -> &Cell<bool> {
-        &self.rests
+    fn quiesced(&self) -> &Cell<bool> {
+        &self.quiesced
     }
 
     fn told(&self) -> &Cell<(ReplicaId, Term)> {

@@ -12,7 +12,7 @@
 use crate::change;
 use crate::conf::{Conf, ConfError};
 use crate::entry::{EntryKind, kind_of, proposal};
-use crate::message::{ABSTAINS, ENTRIES_MAX, Message, RESTS};
+use crate::message::{ABSTAIN_CONTEXT, ENTRIES_MAX, Message, QUIESCE_CONTEXT};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, MessageType};
@@ -30,7 +30,7 @@ const TRANSFER: u8 = 2;
 /// The sender never leads.
 const NEVER_LEADS: u8 = 4;
 /// The leader is silent until something happens.
-const SILENT: u8 = 8;
+const QUIESCE: u8 = 8;
 
 /// What travels between replicas, and its number.
 const KINDS: [(u8, MessageType); 10] = [
@@ -76,8 +76,8 @@ impl Message {
         let reject = if m.reject { REJECT } else { 0 };
         let context = match m.context.as_ref() {
             CAMPAIGN_TRANSFER => TRANSFER,
-            ABSTAINS => NEVER_LEADS,
-            RESTS => SILENT,
+            ABSTAIN_CONTEXT => NEVER_LEADS,
+            QUIESCE_CONTEXT => QUIESCE,
             _ => 0,
         };
         heads.reserve(HEAD_BYTES + ENTRY_BYTES * m.entries.len() + conf.len());
@@ -127,10 +127,10 @@ impl Message {
             m.context = Bytes::from_static(CAMPAIGN_TRANSFER);
         }
         if flags & NEVER_LEADS != 0 {
-            m.context = Bytes::from_static(ABSTAINS);
+            m.context = Bytes::from_static(ABSTAIN_CONTEXT);
         }
-        if flags & SILENT != 0 {
-            m.context = Bytes::from_static(RESTS);
+        if flags & QUIESCE != 0 {
+            m.context = Bytes::from_static(QUIESCE_CONTEXT);
         }
         match msg_type {
             MessageType::MsgSnapshot => {
@@ -190,7 +190,7 @@ fn check_flags(kind: MessageType, flags: u8) -> Result<(), MessageError> {
         | MessageType::MsgRequestPreVoteResponse => REJECT,
         MessageType::MsgRequestVote => TRANSFER,
         MessageType::MsgHeartbeatResponse => NEVER_LEADS,
-        MessageType::MsgHeartbeat => SILENT,
+        MessageType::MsgHeartbeat => QUIESCE,
         _ => 0,
     };
     rule(flags & !known == 0, "it has a flag that does not belong to its kind")

@@ -6,7 +6,7 @@ mod drain;
 mod feed;
 mod members;
 mod propose;
-mod rest;
+mod quiesce;
 
 use crate::conf::Conf;
 use crate::entry::Entry;
@@ -18,8 +18,8 @@ use crate::tally::Tally;
 use crate::view::View;
 use members::Answers;
 pub use members::Candidacy;
+use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
-use rest::Rest;
 
 /// What a replica is told once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +112,7 @@ pub struct Driver {
     /// Snapshots under way: to whom, and since when.
     snapshots: Vec<(ReplicaId, u64)>,
     answers: Answers,
-    rest: Option<Rest>,
+    quiesce: Option<Quiescence>,
     tally: Tally,
 }
 
@@ -153,7 +153,7 @@ impl Driver {
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
             answers: Answers::default(),
-            rest: None,
+            quiesce: None,
             tally: Tally::default(),
         }
     }

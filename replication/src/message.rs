@@ -13,10 +13,10 @@ use std::fmt;
 pub(crate) const ENTRIES_MAX: usize = 4096;
 
 /// What the answer to a heartbeat carries of a replica that never leads. Raft has no use for that field here.
-pub(crate) const ABSTAINS: &[u8] = b"abstains";
+pub(crate) const ABSTAIN_CONTEXT: &[u8] = b"abstains";
 
 /// What the last heartbeat before a rest carries, in the same field.
-pub(crate) const RESTS: &[u8] = b"rests";
+pub(crate) const QUIESCE_CONTEXT: &[u8] = b"rests";
 
 /// One message. It names replicas, not nodes: the caller routes by [`Message::to`]. Messages may be lost,
 /// repeated and reordered; a lost one that [`Message::is_snapshot`] may be reported sooner than the driver
@@ -56,27 +56,27 @@ impl Message {
     /// Has the answer to a heartbeat say that its sender takes no leadership over.
     pub(crate) fn abstaining(mut self) -> Message {
         if self.kind() == MessageType::MsgHeartbeatResponse {
-            self.0.context = Bytes::from_static(ABSTAINS);
+            self.0.context = Bytes::from_static(ABSTAIN_CONTEXT);
         }
         self
     }
 
     /// Has a heartbeat say that no other follows until something happens.
-    pub(crate) fn resting(mut self) -> Message {
+    pub(crate) fn quiescing(mut self) -> Message {
         if self.kind() == MessageType::MsgHeartbeat {
-            self.0.context = Bytes::from_static(RESTS);
+            self.0.context = Bytes::from_static(QUIESCE_CONTEXT);
         }
         self
     }
 
     /// Whether it says so.
-    pub(crate) fn rests(&self) -> bool {
-        self.kind() == MessageType::MsgHeartbeat && self.0.context == RESTS
+    pub(crate) fn is_quiesce(&self) -> bool {
+        self.kind() == MessageType::MsgHeartbeat && self.0.context == QUIESCE_CONTEXT
     }
 
     /// Whether its sender takes no leadership over, where it says so or not.
     pub(crate) fn abstains(&self) -> Option<bool> {
-        (self.kind() == MessageType::MsgHeartbeatResponse).then(|| self.0.context == ABSTAINS)
+        (self.kind() == MessageType::MsgHeartbeatResponse).then(|| self.0.context == ABSTAIN_CONTEXT)
     }
 
     /// Its sender has heard the receiver a moment ago.

@@ -85,8 +85,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         &self.dirty
     }
 
-    fn rests(&self) -> &Cell<bool> {
-        &self.rests
+    fn quiesced(&self) -> &Cell<bool> {
+        &self.quiesced
     }
 
     fn told(&self) -> &Cell<(ReplicaId, Term)> {

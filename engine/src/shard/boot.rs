@@ -195,7 +195,7 @@ impl<B: IoBackend> Shard<B> {
             ways: RefCell::default(),
             awake_at: Cell::new(None),
             timed_more: Notify::new(),
-            resting: RefCell::default(),
+            quiesced: RefCell::default(),
             heartbeats: Cell::new(0),
             watch: Watch::default(),
             dirty: RefCell::default(),

@@ -82,7 +82,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// The process of a node has ended. What it led gets another leader now, and not when its silence has lasted long enough.
     pub fn node_ended(&self, node: NodeId) {
-        self.rouse_all();
+        self.wake_all();
         let now = self.now_ticks();
         let mut timed = self.timed.take();
         for one in &mut timed {
@@ -100,27 +100,27 @@ impl<B: IoBackend> Shard<B> {
     /// A group is gone, and may come back as another replica.
     pub(super) fn forget_time(&self, raft_group: RaftGroupId) {
         self.clocked.borrow_mut().remove(&raft_group);
-        self.resting.borrow_mut().remove(&raft_group);
+        self.quiesced.borrow_mut().remove(&raft_group);
         self.timed.borrow_mut().retain(|timed| timed.raft_group != raft_group);
     }
 
     /// Something has happened in a group that rests.
-    pub(super) fn rouse(&self, replica: &dyn RaftReplica<B>) {
-        replica.rests().set(false);
-        let timed = self.resting.borrow_mut().remove(&replica.log().raft_group());
+    pub(super) fn wake(&self, replica: &dyn RaftReplica<B>) {
+        replica.quiesced().set(false);
+        let timed = self.quiesced.borrow_mut().remove(&replica.log().raft_group());
         let now = self.now_ticks();
         self.timed.borrow_mut().extend(timed.map(|timed| Timed { led_at: now, ticked_at: now, ..timed }));
     }
 
     /// Has all groups that rest be looked at: what they rely on may have changed.
-    pub(super) fn rouse_all(&self) {
+    pub(super) fn wake_all(&self) {
         self.wake_all_as_of(self.now_ticks());
     }
 
     fn wake_all_as_of(&self, ticked_at: u64) {
         let led_at = self.now_ticks();
-        for (raft_group, timed) in self.resting.take() {
-            self.with_replica(raft_group, |replica| replica.rests().set(false));
+        for (raft_group, timed) in self.quiesced.take() {
+            self.with_replica(raft_group, |replica| replica.quiesced().set(false));
             self.timed.borrow_mut().push(Timed { led_at, ticked_at, ..timed });
         }
     }
@@ -132,7 +132,7 @@ impl<B: IoBackend> Shard<B> {
     /// Ticks for groups with replicas elsewhere. A shard without such sleeps.
     pub(super) async fn run_clock(self: &Rc<Self>) {
         while !self.closing.get() {
-            if self.timed.borrow().is_empty() && self.resting.borrow().is_empty() {
+            if self.timed.borrow().is_empty() && self.quiesced.borrow().is_empty() {
                 self.awake_at.set(None);
                 self.timed_more.notified().await;
                 continue;
@@ -171,7 +171,7 @@ impl<B: IoBackend> Shard<B> {
         let now_ticks = self.now_ticks();
         self.awake_at.set(Some(now_ticks));
         if self.is_disk_another() | self.watch.is_disturbed(now_ticks) {
-            self.rouse_all();
+            self.wake_all();
         }
         let mut timed = self.timed.take();
         timed.retain_mut(|timed| {
@@ -208,16 +208,16 @@ impl<B: IoBackend> Shard<B> {
             self.copies.mark_incomplete(replica.log().raft_group());
         }
         let candidacy = self.candidacy(replica.log(), now_ticks - timed.led_at);
-        let may_rest = is_whole && candidacy == Candidacy::Willing;
+        let may_quiesce = is_whole && candidacy == Candidacy::Willing;
         timed.count_missed_ticks(replica, now_ticks);
         let ticks = (now_ticks - timed.ticked_at).clamp(1, CALM_TICKS);
         (timed.next_at, timed.ticked_at) = (now_ticks + CALM_TICKS, now_ticks);
         let mut leads = false;
         if let Some(driver) = replica.driver().borrow_mut().as_mut() {
             driver.set_candidacy(candidacy);
-            if driver.is_resting() && self.goes_on_resting(replica, driver, may_rest, timed, now_ticks) {
-                replica.rests().set(true);
-                self.resting.borrow_mut().insert(timed.raft_group, *timed);
+            if driver.is_quiesced() && self.stays_quiesced(replica, driver, may_quiesce, timed, now_ticks) {
+                replica.quiesced().set(true);
+                self.quiesced.borrow_mut().insert(timed.raft_group, *timed);
                 return false;
             }
             (0..ticks).for_each(|_| driver.tick(now_ticks));
@@ -229,8 +229,8 @@ impl<B: IoBackend> Shard<B> {
             let is_watched = leads && self.is_watched(replica, driver, now_ticks);
             if !timed.is_calm(driver, now_ticks) || !is_whole {
                 timed.next_at = now_ticks + 1;
-            } else if is_watched && may_rest {
-                driver.rest();
+            } else if is_watched && may_quiesce {
+                driver.quiesce();
             }
             self.take_readys(replica, driver);
         }
@@ -244,16 +244,16 @@ impl<B: IoBackend> Shard<B> {
 
     /// A follower rests as long as its leader's shard is heard, and a leader as long as all others' are, and another group
     /// keeps the watch. Else it counts time.
-    fn goes_on_resting(
+    fn stays_quiesced(
         &self,
         replica: &dyn RaftReplica<B>,
         driver: &mut Driver,
-        may_rest: bool,
+        may_quiesce: bool,
         timed: &mut Timed,
         now_ticks: u64,
     ) -> bool {
         if driver.is_leader() {
-            if may_rest && self.is_watched(replica, driver, now_ticks) {
+            if may_quiesce && self.is_watched(replica, driver, now_ticks) {
                 return now_ticks - timed.ends_since >= ASIDE_AFTER_TICKS;
             }
             timed.ends_since = now_ticks;

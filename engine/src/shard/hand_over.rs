@@ -44,7 +44,7 @@ impl<B: IoBackend> Shard<B> {
             what = corruption.what, "stored records are damaged: other replicas serve them, and they are fetched from there");
         partition.log.segments().expect("records lie in segments").mark_for_rewrite(found);
         self.copies.mark_incomplete(raft_group);
-        self.rouse(partition);
+        self.wake(partition);
         self.offer(partition, false);
         self.flush();
     }

@@ -84,7 +84,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whatever was under way to a shard elsewhere may be lost.
     pub fn cut(&self, node: NodeId, shard: ShardId) {
-        self.rouse_all();
+        self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
             self.timed.borrow().iter().map(|timed| timed.raft_group).collect();
         for raft_group in raft_groups {
@@ -156,8 +156,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     pub(super) fn take_readys(&self, replica: &dyn RaftReplica<B>, driver: &mut Driver) {
-        if replica.rests().get() && !driver.is_resting() {
-            self.rouse(replica);
+        if replica.quiesced().get() && !driver.is_quiesced() {
+            self.wake(replica);
         }
         loop {
             while let Some(ready) = driver.take_ready() {

@@ -8,7 +8,7 @@ mod corruption;
 mod judge;
 mod node;
 mod producer;
-mod rest;
+mod quiesce;
 mod room;
 mod state;
 mod watchers;

@@ -94,7 +94,7 @@ impl Driver {
         let mut parts = Vec::with_capacity(messages.len());
         for message in messages {
             let message = if self.candidacy != Candidacy::Willing { message.abstaining() } else { message };
-            let message = self.with_rest(message);
+            let message = self.mark_if_quiesced(message);
             message.cut(self.config.message_bytes_max, &mut parts);
         }
         self.tally.messages_held += self.flight.send(parts, at_once);

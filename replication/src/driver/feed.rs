@@ -119,14 +119,14 @@ impl Driver {
         if self.raw.raft.prs().get(m.from).is_some() {
             self.answers.note(&message, self.config.election_ticks);
         }
-        let (kind, last_of) = (message.kind(), message.rests().then(|| message.from()));
+        let (kind, last_of) = (message.kind(), message.is_quiesce().then(|| message.from()));
         if message.is_heartbeat() {
             // Raft would take it for a question of its own.
             message.0.context = bytes::Bytes::new();
         }
         // An answer from a replica that is no member any more is an error to Raft, and nothing to us.
         let _ = self.raw.step(message.0);
-        self.note_rest(kind, last_of);
+        self.update_quiescence(kind, last_of);
     }
 
     /// Before a pre-vote for `term`: its sender is at the term before. Raft answers a pre-vote of a newer term
@@ -164,7 +164,7 @@ impl Driver {
     /// [`Driver::leader`] later. Meanwhile proposals are refused.
     pub fn transfer_leader(&mut self, to: ReplicaId) {
         if self.is_leader() && self.conf().is_voter(to) && self.answers.abstains(to) != Some(true) {
-            self.rest = None;
+            self.quiesce = None;
             self.raw.transfer_leader(to.0);
         }
     }

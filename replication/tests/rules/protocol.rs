@@ -408,17 +408,17 @@ fn a_group_rests_once_all_have_everything_until_something_happens() {
     ring.elect_this(1);
     ring.run(20);
     ring.propose(id(1)).expect("it leads");
-    assert!(!ring.driver(1).rest(), "an entry is under way");
+    assert!(!ring.driver(1).quiesce(), "an entry is under way");
     ring.run(20);
-    assert!(!ring.driver(2).rest(), "only a leader sends others to rest");
-    let rests = |ring: &mut Ring| [1, 2, 3].map(|n| ring.driver(n).is_resting());
-    assert!(ring.driver(1).rest());
+    assert!(!ring.driver(2).quiesce(), "only a leader sends others to rest");
+    let rests = |ring: &mut Ring| [1, 2, 3].map(|n| ring.driver(n).is_quiesced());
+    assert!(ring.driver(1).quiesce());
     ring.settle();
     assert_eq!(rests(&mut ring), [true; 3]);
     ring.write();
     assert_eq!(rests(&mut ring), [false; 3], "an entry wakes all who get it");
     ring.run(20);
-    assert!(ring.driver(1).rest());
+    assert!(ring.driver(1).quiesce());
     ring.settle();
     // Nobody has told 3 that it may be calm for so long: it asks, and the leader answers.
     let now = ring.now;

@@ -20,7 +20,7 @@ use std::time::Duration;
 const TOPIC_PARTITIONS: usize = 2_000;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// After so long without a change, all groups rest that can.
-const RESTS_AFTER: Duration = Duration::from_secs(3);
+const QUIESCES_AFTER: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Lets so many nodes with so many partitions live, and tells each figure when it is known.
@@ -40,7 +40,7 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
             shared.until(PATIENCE, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
             "the nodes do not join"
         );
-        backend.sleep(RESTS_AFTER).await;
+        backend.sleep(QUIESCES_AFTER).await;
         tell(format!("{nodes} nodes have joined"));
         let mut asker = Asker::at(&backend, "scale", site::native(0));
         for (name, partitions) in topics(partitions) {
@@ -98,7 +98,7 @@ async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: us
 }
 
 async fn count_heartbeats(backend: &MemBackend, handles: &[Arc<Handle>], when: &str, tell: &impl Fn(String)) {
-    backend.sleep(RESTS_AFTER).await;
+    backend.sleep(QUIESCES_AFTER).await;
     let (_, before) = look(backend, handles).await;
     tell("counting for a second".to_owned());
     backend.sleep(Duration::from_secs(1) - LOOK_EVERY).await;

@@ -41,7 +41,7 @@ pub(super) struct Site {
     /// It is a part of the cluster, or shall become one.
     is_used: Cell<bool>,
     /// It is not started again before this.
-    rests_until: Cell<u64>,
+    down_until: Cell<u64>,
     /// Its node may give up: its disk does not do what it must.
     excused: Cell<bool>,
     /// Bits of its disk have flipped.
@@ -187,7 +187,7 @@ impl Site {
             is_used,
             backend: backend.clone(),
             running,
-            rests_until: Cell::new(0),
+            down_until: Cell::new(0),
             excused: Cell::new(false),
             has_bit_rot: Cell::new(false),
             disk_lost_at: Cell::new(None),
@@ -257,24 +257,24 @@ impl Site {
     }
 
     /// It stays away for so long.
-    fn rest(&self, time: Duration) {
-        self.rests_until.set(self.backend.now().plus(time).0);
+    fn keep_down(&self, time: Duration) {
+        self.down_until.set(self.backend.now().plus(time).0);
     }
 
-    pub(super) fn kill(&self, rests: Duration) {
-        self.rest(rests);
+    pub(super) fn kill(&self, downtime: Duration) {
+        self.keep_down(downtime);
         self.process().kill();
     }
 
-    pub(super) fn cut_power(&self, rests: Duration) {
-        self.rest(rests);
+    pub(super) fn cut_power(&self, downtime: Duration) {
+        self.keep_down(downtime);
         self.machine.cut_power();
     }
 
     /// Its disk is lost, and an empty one takes its place.
-    pub(super) fn replace_disk(&self, rests: Duration) {
+    pub(super) fn replace_disk(&self, downtime: Duration) {
         self.disk_lost_at.set(Some(self.backend.now().0));
-        self.rest(rests);
+        self.keep_down(downtime);
         self.machine.replace_disk();
     }
 
@@ -287,17 +287,17 @@ impl Site {
     }
 
     /// Kills it, or takes its power, soon after a change of its disk, if it comes to that in this life.
-    pub(super) fn at_change(self: &Rc<Site>, aim: Aim, rests: Duration, power: bool) {
+    pub(super) fn at_change(self: &Rc<Site>, aim: Aim, downtime: Duration, power: bool) {
         let site = self.clone();
         self.process().at_change(aim, move || match power {
-            true => site.cut_power(rests),
-            false => site.kill(rests),
+            true => site.cut_power(downtime),
+            false => site.kill(downtime),
         });
     }
 
     /// Tells it to end.
-    pub(super) fn stop(&self, rests: Duration) {
-        self.rest(rests);
+    pub(super) fn stop(&self, downtime: Duration) {
+        self.keep_down(downtime);
         self.running.borrow().handle.stop();
     }
 
@@ -308,7 +308,7 @@ impl Site {
     /// Ends what troubles leave behind.
     pub(super) fn heal(&self) {
         self.process().resume();
-        self.rests_until.set(0);
+        self.down_until.set(0);
         self.change_faults(|faults| *faults = Faults::default());
         self.machine.world().set_free_space(None);
         self.machine.world().set_wall_clock(0, 0);
@@ -331,7 +331,7 @@ impl Site {
                 }
             }
             self.backend.sleep(STARTS_AGAIN_AFTER).await;
-            while self.backend.now().0 < self.rests_until.get() || !self.is_used() {
+            while self.backend.now().0 < self.down_until.get() || !self.is_used() {
                 self.backend.sleep(Duration::from_millis(10)).await;
             }
             scene.say(|| format!("node {node} is started again"));

@@ -9,7 +9,7 @@ use raft::eraftpb::MessageType;
 
 /// What was true when a rest began. It ends with the first change, whatever made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rest {
+pub(super) struct Quiescence {
     term: Term,
     end: Index,
 }
@@ -17,25 +17,25 @@ pub(super) struct Rest {
 impl Driver {
     /// Has a group rest in which nothing is under way: this replica leads, and each member has answered lately and has
     /// everything. Says whether it rests.
-    pub fn rest(&mut self) -> bool {
-        if !self.is_resting() && self.is_quiet() {
-            self.rest = Some(self.as_it_is());
+    pub fn quiesce(&mut self) -> bool {
+        if !self.is_quiesced() && self.is_quiet() {
+            self.quiesce = Some(self.as_it_is());
             self.raw.ping();
         }
-        self.is_resting()
+        self.is_quiesced()
     }
 
     /// Nobody needs to count ticks for this replica, as long as those who would be missed are there: the leader for a follower,
     /// everybody for a leader.
-    pub fn is_resting(&self) -> bool {
-        self.rest == Some(self.as_it_is())
+    pub fn is_quiesced(&self) -> bool {
+        self.quiesce == Some(self.as_it_is())
             && self.leader().is_some()
             && self.raw.raft.lead_transferee.is_none()
     }
 
     /// Ends a rest. A leader's members hear of it at once.
     pub fn wake(&mut self) {
-        if self.rest.take().is_some() && self.is_leader() {
+        if self.quiesce.take().is_some() && self.is_leader() {
             self.raw.ping();
         }
     }
@@ -63,23 +63,23 @@ impl Driver {
             && self.conf().members().all(has_all)
     }
 
-    fn as_it_is(&self) -> Rest {
-        Rest { term: self.term(), end: self.last_index() }
+    fn as_it_is(&self) -> Quiescence {
+        Quiescence { term: self.term(), end: self.last_index() }
     }
 
     /// What a message that was taken means for a rest: only its leader's last heartbeat and the answers to it do not end it.
-    pub(super) fn note_rest(&mut self, kind: MessageType, last_of: Option<ReplicaId>) {
+    pub(super) fn update_quiescence(&mut self, kind: MessageType, last_of: Option<ReplicaId>) {
         match (kind, last_of) {
             (MessageType::MsgHeartbeatResponse, _) => {}
             (_, Some(from)) if !self.is_leader() && self.leader() == Some(from) => {
-                self.rest = (self.commit() == self.last_index()).then(|| self.as_it_is());
+                self.quiesce = (self.commit() == self.last_index()).then(|| self.as_it_is());
             }
-            _ => self.rest = None,
+            _ => self.quiesce = None,
         }
     }
 
     /// Marks the heartbeats of a leader that rests.
-    pub(super) fn with_rest(&self, message: Message) -> Message {
-        if self.is_resting() { message.resting() } else { message }
+    pub(super) fn mark_if_quiesced(&self, message: Message) -> Message {
+        if self.is_quiesced() { message.quiescing() } else { message }
     }
 }

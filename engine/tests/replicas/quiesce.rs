@@ -9,7 +9,7 @@ use std::time::Duration;
 const PARTITIONS: u32 = 30;
 
 /// A topic whose partitions have had time to rest.
-async fn at_rest(cluster: &Cluster) -> std::sync::Arc<Topic> {
+async fn quiesced_topic(cluster: &Cluster) -> std::sync::Arc<Topic> {
     let topic = cluster.create_topic("orders", PARTITIONS).await;
     for partition in 0..PARTITIONS as usize {
         cluster.leader(&topic, partition).await;
@@ -22,7 +22,7 @@ async fn at_rest(cluster: &Cluster) -> std::sync::Arc<Topic> {
 #[test]
 fn many_idle_partitions_say_no_more_than_a_few() {
     some(4, |cluster| async move {
-        at_rest(&cluster).await;
+        quiesced_topic(&cluster).await;
         let before = cluster.wire.sent();
         cluster.sleep(10_000, 10_001).await;
         let sent = cluster.wire.sent() - before;
@@ -35,7 +35,7 @@ fn many_idle_partitions_say_no_more_than_a_few() {
 #[test]
 fn partitions_at_rest_take_records_at_once_and_miss_a_leader_that_is_gone() {
     some(4, |cluster| async move {
-        let topic = at_rest(&cluster).await;
+        let topic = quiesced_topic(&cluster).await;
         let leader = cluster.leader(&topic, 0).await;
         let began = cluster.now();
         assert_eq!(cluster.append(&topic, leader).await, Ok(()));
