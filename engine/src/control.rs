@@ -207,7 +207,7 @@ impl<B: IoBackend> Control<B> {
         if !self.is_told() {
             return;
         }
-        self.desk.look_again();
+        self.desk.wake();
         let view = self.metadata.with(Metadata::view);
         for (shard, inbox) in self.inboxes.borrow().iter().enumerate() {
             let unpurged = view.unpurged_of(self.node, ShardId(shard as u16));

@@ -43,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
     async fn take_copy(&self, request: &CopyRequest) -> Result<(Bytes, Offset)> {
         if request.group.is_state() {
             let (node, shard) = self.confirmed_leader(request.group).await?;
-            return Ok((self.router.ask_at(node, shard, GroupImage(request.group)).await?, request.to));
+            return Ok((self.router.call_node(node, shard, GroupImage(request.group)).await?, request.to));
         }
         match self.copy_partition(request).await {
             // A backup reports the topic as deleted and succeeds without it, so a lagging node must not say this.
@@ -68,10 +68,10 @@ impl<B: IoBackend> Connection<B> {
             })?;
         // The leader answers each of these only after it has committed an entry.
         if raft_group == RaftGroupId::METADATA {
-            self.router.ask_at(node, shard, MetadataVersion).await?;
+            self.router.call_node(node, shard, MetadataVersion).await?;
         } else {
             let barrier = Ask::from(FetchOffsets { group: String::new(), of: None });
-            self.router.ask_at(node, shard, barrier).await?;
+            self.router.call_node(node, shard, barrier).await?;
         }
         Ok((node, shard))
     }
@@ -80,7 +80,7 @@ impl<B: IoBackend> Connection<B> {
     async fn is_deleted(&self, raft_group: RaftGroupId) -> Result<bool> {
         let newest = match self.router.is_alone() {
             true => 0,
-            false => self.router.ask_controller(MetadataVersion).await?,
+            false => self.router.call_controller(MetadataVersion).await?,
         };
         let view = self.shard.view();
         Ok(view.version() >= newest && view.partition(raft_group).is_none())
@@ -95,7 +95,7 @@ impl<B: IoBackend> Connection<B> {
         let own = if self.router.is_alone() { home } else { (self.shard.node(), self.shard.id()) };
         let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(own))?;
         // Whoever answers this has all that was acked.
-        let described = only(self.router.ask_at(node, shard, Describe(vec![raft_group])).await?)?;
+        let described = only(self.router.call_node(node, shard, Describe(vec![raft_group])).await?)?;
         if let Some(from) = from {
             if from < described.log_start {
                 return Err(Error::new(
@@ -103,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
                     format!("offset {from} is deleted: go on at the log start"),
                 ));
             }
-            let records = self.router.ask_at(node, shard, MissingRecords(raft_group, (from, to))).await?;
+            let records = self.router.call_node(node, shard, MissingRecords(raft_group, (from, to))).await?;
             return Ok((records.runs.concat().into(), records.end));
         }
         if let Some(offset) = described.corrupt_from {
@@ -112,6 +112,6 @@ impl<B: IoBackend> Connection<B> {
                 format!("it is damaged from offset {offset} on: see `flumen check`"),
             ));
         }
-        Ok((self.router.ask_at(node, shard, GroupImage(raft_group)).await?, to))
+        Ok((self.router.call_node(node, shard, GroupImage(raft_group)).await?, to))
     }
 }

@@ -53,22 +53,22 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Asks a partition's leader, here or elsewhere.
-    pub(crate) async fn ask_leader<R: Request>(
+    pub(crate) async fn call_leader<R: Request>(
         &self,
         raft_group: RaftGroupId,
         request: R,
     ) -> Result<R::Answer> {
         let here = (self.shard.node(), self.shard.id());
         let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(here))?;
-        self.router.ask_at(node, shard, request).await
+        self.router.call_node(node, shard, request).await
     }
 
     /// Has the controller change the metadata, and waits until this shard knows it.
     pub(crate) async fn change<R: Request>(&self, change: R) -> Result<R::Answer> {
         self.shard.control_or_refuse()?;
-        let answer = self.router.ask_controller(change).await?;
+        let response = self.router.call_controller(change).await?;
         self.router.catch_up(&self.shard).await;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Waits until a connection that appends elsewhere may pass on more.
@@ -88,7 +88,7 @@ impl<B: IoBackend> Connection<B> {
     ) {
         let bytes = batch.len();
         self.passing_bytes.set(self.passing_bytes.get() + bytes);
-        let done = self.router.ask_at(node, shard, Append { batches: vec![(raft_group, batch)], acks });
+        let done = self.router.call_node(node, shard, Append { batches: vec![(raft_group, batch)], acks });
         let this = self.clone();
         drop(self.shard.backend().spawn(async move {
             let appended = done.await.and_then(|done| only(done.results));

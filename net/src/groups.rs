@@ -41,17 +41,17 @@ impl<B: IoBackend> Connection<B> {
 
             offsets: entries,
         };
-        self.router.ask_groups(commit).await
+        self.router.call_coordinator(commit).await
     }
 
     pub(crate) async fn fetch_offsets(&self, request: FetchPositionsRequest) -> Result<FetchPositionsReply> {
         self.shard.control_or_refuse()?;
         let name = request.subscription;
-        let committed = self.router.ask_groups(FetchOffsets { group: name.clone(), of: None }).await?;
+        let committed = self.router.call_coordinator(FetchOffsets { group: name.clone(), of: None }).await?;
         if committed.is_empty() {
             // A group without positions is told from none.
             let asked = DescribeGroups { groups: vec![name.clone()] };
-            only(self.router.ask_groups(asked).await?).map_err(|error| match error.code {
+            only(self.router.call_coordinator(asked).await?).map_err(|error| match error.code {
                 Code::UnknownSubscription => {
                     let message = format!("there is no subscription {name}: it begins with its first commit");
                     Error::new(error.code, message)
@@ -74,7 +74,7 @@ impl<B: IoBackend> Connection<B> {
 
     pub(crate) async fn list_subscriptions(&self) -> Result<ListSubscriptionsReply> {
         self.shard.control_or_refuse()?;
-        let groups = self.router.ask_groups(ListGroups).await?;
+        let groups = self.router.call_coordinator(ListGroups).await?;
         Ok(ListSubscriptionsReply { names: groups.into_iter().map(|one| one.group.into()).collect() })
     }
 
@@ -92,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
             assignor: None,
             owned: Some(request.owned.into_iter().map(|(topic, number)| (topic, vec![number])).collect()),
         };
-        let (heard, view) = (self.router.ask_groups(beat).await?, self.shard.view());
+        let (heard, view) = (self.router.call_coordinator(beat).await?, self.shard.view());
         // A topic that is not known here yet is told next time.
         let named = |(id, partitions)| {
             Some(AssignedTopic { name: view.topic_by_id(id)?.name.as_str().to_owned(), id, partitions })
@@ -109,7 +109,7 @@ impl<B: IoBackend> Connection<B> {
         }
         let note = NoteReader { is_there: note.is_there && !self.is_reader.replace(true), ..note };
         // A controller of an earlier release knows of nobody.
-        let readers = self.router.ask_controller(note.clone()).await.unwrap_or(0) as u32;
+        let readers = self.router.call_controller(note.clone()).await.unwrap_or(0) as u32;
         if note.is_there {
             drop(self.shard.backend().spawn(self.clone().stay_reader(note.clone())));
         }
@@ -123,7 +123,7 @@ impl<B: IoBackend> Connection<B> {
                 let _ = timeout(self.shard.backend(), READER_TOLD_EVERY, self.ended.notified()).await;
             }
             note.is_there = !self.is_closed();
-            let _ = self.router.ask_controller(note.clone()).await;
+            let _ = self.router.call_controller(note.clone()).await;
         }
     }
 
@@ -132,13 +132,13 @@ impl<B: IoBackend> Connection<B> {
         let groups = vec![name];
         let told = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
         if let Ok(group) =
-            only(self.router.ask_groups(DescribeConsumerGroups { groups: groups.clone() }).await?)
+            only(self.router.call_coordinator(DescribeConsumerGroups { groups: groups.clone() }).await?)
         {
             return Ok(Some(
                 group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect(),
             ));
         }
-        let classic = only(self.router.ask_groups(DescribeGroups { groups }).await?);
+        let classic = only(self.router.call_coordinator(DescribeGroups { groups }).await?);
         let classic = classic.ok().filter(|group| !group.protocol_type.is_empty());
         Ok(classic
             .map(|group| group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect()))

@@ -169,7 +169,7 @@ impl<B: IoBackend> Connection<B> {
             }
             AnyRequest::Trim(request) => {
                 let trim = DeleteRecords(vec![(request.group, Some(request.before_offset))]);
-                let log_start = only(self.ask_leader(request.group, trim).await?)?;
+                let log_start = only(self.call_leader(request.group, trim).await?)?;
                 Ok(reply::<TrimRequest>(correlation, &TrimReply { log_start }))
             }
             AnyRequest::CreateTopic(request) => {
@@ -204,7 +204,7 @@ impl<B: IoBackend> Connection<B> {
             AnyRequest::DeleteSubscription(request) => {
                 // The same as deleting the consumer group of that name: refused while it has members.
                 let deleted =
-                    self.router.ask_groups(DeleteGroups { groups: vec![request.subscription] }).await?;
+                    self.router.call_coordinator(DeleteGroups { groups: vec![request.subscription] }).await?;
                 deleted.into_iter().collect::<Result<()>>()?;
                 Ok(reply::<DeleteSubscriptionRequest>(correlation, &Empty))
             }
@@ -223,7 +223,7 @@ impl<B: IoBackend> Connection<B> {
         self.shard.control_or_refuse()?;
         match request {
             AnyRequest::InitProducer(_) => {
-                let producer_id = self.router.ask_controller(NewProducer).await?;
+                let producer_id = self.router.call_controller(NewProducer).await?;
                 let body = InitProducerReply { producer_id, producer_epoch: 0 };
                 Ok(reply::<InitProducerRequest>(correlation, &body))
             }
@@ -243,7 +243,7 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<CopyRequest>(correlation, &piece))
             }
             AnyRequest::Order(request) => {
-                let progress = self.router.ask_controller(request.order).await?;
+                let progress = self.router.call_controller(request.order).await?;
                 Ok(reply::<OrderRequest>(correlation, &OrderReply { progress }))
             }
             AnyRequest::Replicas(request) => {
@@ -335,7 +335,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         for ((node, shard), raft_groups) in by_place {
-            match self.router.ask_at(node, shard, Describe(raft_groups.clone())).await {
+            match self.router.call_node(node, shard, Describe(raft_groups.clone())).await {
                 Ok(answers) => described.extend(raft_groups.into_iter().zip(answers)),
                 Err(error) => described
                     .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
@@ -359,7 +359,7 @@ impl<B: IoBackend> Connection<B> {
             OffsetOf::Time(time) => time.0,
         };
         let ask = OffsetsByTime(vec![(request.group, None, time)]);
-        let (offset, timestamp) = only(self.ask_leader(request.group, ask).await?)?;
+        let (offset, timestamp) = only(self.call_leader(request.group, ask).await?)?;
         Ok(ListOffsetsReply { offset, timestamp: Some(timestamp).filter(|timestamp| timestamp.0 >= 0) })
     }
 

@@ -65,7 +65,7 @@ impl<B: IoBackend> Connection<B> {
                 .map(|acquired| (acquired.first, acquired.end, Meant::Release(None)))
                 .collect();
             let acknowledge = Acknowledge { raft_group, member: holder.member, acknowledgements: unseen };
-            let _ = self.ask_leader(raft_group, acknowledge).await;
+            let _ = self.call_leader(raft_group, acknowledge).await;
             return Err(error);
         }
         let acquired: Vec<_> = acquired
@@ -92,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
             .collect();
         let acknowledge =
             Acknowledge { raft_group: request.group, member: Member(request.worker), acknowledgements };
-        self.ask_leader(request.group, acknowledge).await
+        self.call_leader(request.group, acknowledge).await
     }
 
     /// Gives back what workers of this connection have: it is gone.
@@ -105,7 +105,7 @@ impl<B: IoBackend> Connection<B> {
         drop(self.shard.backend().spawn(async move {
             for raft_group in acquired_from {
                 // If it does not get through, their time is over soon.
-                let _ = this.ask_leader(raft_group, LeaveQueue { raft_group, line: this.line }).await;
+                let _ = this.call_leader(raft_group, LeaveQueue { raft_group, line: this.line }).await;
             }
         }));
     }
@@ -131,7 +131,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         for ((node, shard), raft_groups) in by_place {
-            match self.router.ask_at(node, shard, CountQueues(raft_groups.clone())).await {
+            match self.router.call_node(node, shard, CountQueues(raft_groups.clone())).await {
                 Ok(statuses) => found.extend(raft_groups.into_iter().zip(statuses)),
                 Err(error) => {
                     found.extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone()))))

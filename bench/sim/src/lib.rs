@@ -14,7 +14,6 @@
 
 pub mod chance;
 pub mod cluster;
-pub mod face;
 pub mod load;
 pub mod mutants;
 pub mod oracle;
@@ -25,3 +24,4 @@ pub mod report;
 pub mod run;
 pub mod scenario;
 pub mod sim;
+pub mod transport;

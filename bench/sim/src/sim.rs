@@ -23,7 +23,7 @@ pub struct Sim {
     /// The life is over: clients end.
     over: bool,
     /// The node is to be killed soon after a question of the operator.
-    pub dies_asked: bool,
+    pub killed_during_request: bool,
     /// Such a question was asked.
     pub doomed: bool,
 }
@@ -44,7 +44,7 @@ impl Shared {
             story,
             steps_left: 0,
             over: false,
-            dies_asked: false,
+            killed_during_request: false,
             doomed: false,
         })))
     }
@@ -55,9 +55,9 @@ impl Shared {
     }
 
     /// A life begins, with so many steps.
-    pub fn begin_life(&self, steps: u64, dies_asked: bool) {
+    pub fn begin_life(&self, steps: u64, killed_during_request: bool) {
         let mut sim = self.lock();
-        (sim.dies_asked, sim.doomed) = (dies_asked, false);
+        (sim.killed_during_request, sim.doomed) = (killed_during_request, false);
         sim.steps_left = steps;
         sim.over = false;
     }

@@ -28,7 +28,7 @@ fn wish() -> Wish {
 impl History {
     fn of(wish: Wish) -> History {
         let mut oracle = Oracle::default();
-        let topic = oracle.topics.asked("t", wish, 1);
+        let topic = oracle.topics.requested("t", wish, 1);
         oracle.listed(&[listed("t", 16)], false, 2);
         History { oracle, key: PartKey { topic, number: 0 }, now: 10 }
     }
@@ -119,7 +119,7 @@ fn a_history_that_keeps_every_promise_is_left_alone() {
     history.verify(0, &ids);
     history.oracle.process_gone(true, history.now, None);
     history.verify(0, &ids);
-    history.oracle.topics.trim_asked(history.key, 2);
+    history.oracle.topics.trim_requested(history.key, 2);
     history.verify(2, &ids[2..]);
     assert_eq!(history.found(), None, "{:?}", history.oracle.violation());
 }
@@ -282,7 +282,7 @@ fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
 #[test]
 fn a_deleted_topic_that_comes_back_is_found() {
     let mut history = History::of(wish());
-    history.oracle.topics.delete_asked(history.key.topic);
+    history.oracle.topics.delete_requested(history.key.topic);
     history.oracle.topics.deleted(history.key.topic, 50);
     history.oracle.listed(&[listed("t", 16)], false, 60);
     assert_eq!(history.found(), Some(Promise::DeletedComesBack));
@@ -299,14 +299,14 @@ fn a_topic_that_is_gone_without_being_deleted_is_found() {
 fn a_new_topic_with_an_old_group_is_found() {
     let mut history = History::of(wish());
     history.oracle.topics.deleted(history.key.topic, 50);
-    history.oracle.topics.asked("t", wish(), 60);
+    history.oracle.topics.requested("t", wish(), 60);
     history.oracle.listed(&[listed("t", 16)], false, 70);
     assert_eq!(history.found(), Some(Promise::DeletedComesBack));
 }
 
 fn second_life(history: &mut History) -> TopicKey {
     history.oracle.topics.deleted(history.key.topic, 50);
-    let topic = history.oracle.topics.asked("t", wish(), 60);
+    let topic = history.oracle.topics.requested("t", wish(), 60);
     history.oracle.listed(&[listed("t", 17)], false, 70);
     assert_eq!(history.found(), None);
     topic
@@ -346,14 +346,14 @@ fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
 }
 
 /// A subscriber that got the first of two records and asked to keep `asked`; the node keeps `kept`.
-fn positions(asked: u64, acked: bool, kept: Option<u64>) -> Option<Promise> {
+fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Promise> {
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
     let reader = history.oracle.reader_begins(Some("s"), 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(ids[0]), 80);
-    history.oracle.subscriptions.asked("s", history.key, asked);
+    history.oracle.subscriptions.requested("s", history.key, requested);
     if acked {
-        history.oracle.subscriptions.acked("s", history.key, asked);
+        history.oracle.subscriptions.acked("s", history.key, requested);
     }
     let found: Vec<_> = kept.map(|offset| (16, offset)).into_iter().collect();
     history.oracle.subscription_offsets_found("s", &found, true);
@@ -365,10 +365,11 @@ fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
     assert_eq!(positions(1, true, Some(1)), None);
     assert_eq!(positions(1, false, Some(1)), None, "it may be carried out or not");
     assert_eq!(positions(1, false, None), None);
-    for (asked, acked, kept) in [(1, true, None), (1, true, Some(0)), (2, true, Some(2)), (1, false, Some(2))]
+    for (requested, acked, kept) in
+        [(1, true, None), (1, true, Some(0)), (2, true, Some(2)), (1, false, Some(2))]
     {
-        let found = positions(asked, acked, kept);
-        assert_eq!(found, Some(Promise::PositionKept), "{asked} {acked} {kept:?}");
+        let found = positions(requested, acked, kept);
+        assert_eq!(found, Some(Promise::PositionKept), "{requested} {acked} {kept:?}");
     }
 }
 
@@ -402,9 +403,9 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
 #[test]
 fn a_partition_that_takes_nothing_when_all_is_over_is_found() {
     let mut history = History::of(wish());
-    history.oracle.asked_to_take(history.key, None);
+    history.oracle.final_produce_result(history.key, None);
     assert_eq!(history.found(), None);
-    history.oracle.asked_to_take(history.key, Some("no answer".to_string()));
+    history.oracle.final_produce_result(history.key, Some("no answer".to_string()));
     assert_eq!(history.found(), Some(Promise::Heals));
 }
 

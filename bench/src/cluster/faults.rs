@@ -256,7 +256,7 @@ impl Conductor {
             let silent = this.scene.pauses().silent_since(since).find(|at| !leads(at))?;
             Some(format!("no record was acked in {}", this.scene.places[silent].name()))
         })?;
-        self.wait_while(|this| match NodeStatus::ask(&this.fleet.natives(), node) {
+        self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: true, .. }) => None,
             _ => Some(format!("the disk of node {} is full, and it did not say so", node + 1)),
         })?;
@@ -296,7 +296,7 @@ impl Conductor {
     pub(super) fn wait_until_all_is_well(&mut self) -> Result<()> {
         self.wait_for_acks()?;
         self.wait_while(|this| {
-            let unaware = this.scene.routes.borrow().unaware(&this.fleet.running())?;
+            let unaware = this.scene.routes.borrow().node_with_stale_brokers(&this.fleet.running())?;
             Some(format!("node {} does not name all nodes to its clients", unaware + 1))
         })
     }
@@ -321,7 +321,7 @@ impl Conductor {
 
     /// A node has to have room, and everything that the others have.
     fn wait_until_whole(&mut self, node: usize) -> Result<()> {
-        self.wait_while(|this| match NodeStatus::ask(&this.fleet.natives(), node) {
+        self.wait_while(|this| match NodeStatus::fetch(&this.fleet.natives(), node) {
             Ok(NodeStatus { is_full: false, is_behind: false, .. }) => None,
             Ok(NodeStatus { is_full: true, .. }) => Some(format!("node {} takes no records", node + 1)),
             Ok(_) => Some(format!("node {} lacks what the others have", node + 1)),

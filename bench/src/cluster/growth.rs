@@ -25,7 +25,7 @@ pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
 }
 
 /// Asks one node after the other, until one answers.
-pub(super) fn ask<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
+pub(super) fn call_any_node<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
     let (give_up, mut nodes) = (Instant::now() + PATIENCE, nodes.iter().cycle());
     loop {
         let connected =
@@ -34,13 +34,13 @@ pub(super) fn ask<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Re
             Err(error) if error.kind() != Kind::Invalid && Instant::now() < give_up => {
                 std::thread::sleep(AGAIN)
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
 
 pub(super) fn admin_operation(nodes: &[SocketAddr], admin_operation: Order) -> Result<Progress> {
-    Ok(ask(nodes, &OrderRequest { order: admin_operation })?.progress)
+    Ok(call_any_node(nodes, &OrderRequest { order: admin_operation })?.progress)
 }
 
 impl Conductor {
@@ -67,7 +67,7 @@ impl Conductor {
     /// Where all partitions are, in the order of the scene.
     fn replicas(&self) -> Result<Vec<PartitionReplicas>> {
         let of = |(topic, _): &(&str, i32)| {
-            Ok(ask(&self.natives(), &ReplicasRequest { topic: (*topic).to_owned() })?.partitions)
+            Ok(call_any_node(&self.natives(), &ReplicasRequest { topic: (*topic).to_owned() })?.partitions)
         };
         Ok(self.scene.script.topics.iter().map(of).collect::<Result<Vec<_>>>()?.concat())
     }

@@ -30,26 +30,26 @@ fn version(api: Api) -> i16 {
 pub(super) struct Link {
     stream: TcpStream,
     received: BytesMut,
-    asked: i32,
+    correlation_id: i32,
 }
 
 impl Link {
     pub(super) async fn open(address: SocketAddr) -> io::Result<Link> {
         let stream = timeout(WITHIN, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        Ok(Link { stream, received: BytesMut::new(), asked: 0 })
+        Ok(Link { stream, received: BytesMut::new(), correlation_id: 0 })
     }
 
     /// Sends a question, without waiting for its answer.
     pub(super) async fn send(&mut self, api: Api, question: &impl Encodable) -> io::Result<Header> {
-        self.asked = self.asked.wrapping_add(1);
-        let header = Header { api, version: version(api), correlation: self.asked };
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let header = Header { api, version: version(api), correlation: self.correlation_id };
         self.stream.write_all(&request(header, CLIENT, question)).await?;
         Ok(header)
     }
 
     /// The answer to the oldest question without one. Whoever stops waiting may ask for it again.
-    pub(super) async fn answer<A: Decodable>(&mut self, header: Header) -> io::Result<A> {
+    pub(super) async fn receive<A: Decodable>(&mut self, header: Header) -> io::Result<A> {
         loop {
             if let Some(answer) = next_answer(&mut self.received) {
                 let read = read_answer(header, answer);
@@ -74,18 +74,18 @@ impl Links {
     }
 
     /// Asks a node and waits for its answer.
-    pub(super) async fn ask<A: Decodable>(
+    pub(super) async fn call<A: Decodable>(
         &mut self,
         node: usize,
         api: Api,
-        question: &impl Encodable,
+        request: &impl Encodable,
     ) -> io::Result<A> {
         let mut link = match self.links[node].take() {
             Some(link) => link,
             None => Link::open(self.addresses[node]).await?,
         };
-        let header = link.send(api, question).await?;
-        let answer = timeout(WITHIN, link.answer(header)).await??;
+        let header = link.send(api, request).await?;
+        let answer = timeout(WITHIN, link.receive(header)).await??;
         self.links[node] = Some(link);
         Ok(answer)
     }

@@ -133,20 +133,22 @@ async fn create_topics(scene: &Scene) -> Result<()> {
             .with_configs(vec![config.clone()])
     };
     let topics = scene.script.topics.iter().map(topic).collect();
-    let question = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1000);
+    let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1000);
     let (mut links, began) = (Links::new(&scene.nodes), Instant::now());
     let mut last = "no node answered".to_owned();
     for node in (0..scene.nodes.len()).cycle() {
-        if scene.routes.borrow().are_whole() {
+        if scene.routes.borrow().all_have_leaders() {
             return Ok(());
         }
         if scene.is(Phase::Over) || began.elapsed() > PATIENCE {
             break;
         }
-        match links.ask::<CreateTopicsResponse>(node, Api::CreateTopics, &question).await {
-            Ok(answer) => {
-                let refused =
-                    answer.topics.iter().find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code));
+        match links.call::<CreateTopicsResponse>(node, Api::CreateTopics, &request).await {
+            Ok(response) => {
+                let refused = response
+                    .topics
+                    .iter()
+                    .find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code));
                 last = refused.map_or("some partition has no leader".to_owned(), |topic| {
                     let why = topic.error_message.as_ref().map_or("", |why| why.as_str());
                     format!("node {} says error {}: {why}", node + 1, topic.error_code)

@@ -264,7 +264,7 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
             let read = members.read(conductor.fleet.data(node), &mut |topic, number, batches| {
                 let named = |place: &scene::Place| place.topic == topic && place.number as u32 == number;
                 if let Some(partition) = scene.places.iter().position(named) {
-                    reader::take(&scene, (partition, by), 0, batches);
+                    reader::record_batches(&scene, (partition, by), 0, batches);
                 }
             });
             if let Err(error) = read {

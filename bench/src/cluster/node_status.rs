@@ -23,7 +23,7 @@ pub(super) struct NodeStatus {
 
 impl NodeStatus {
     /// Asks all nodes about one of them, by its place from 0.
-    pub(super) fn ask(nodes: &[SocketAddr], node: usize) -> Result<NodeStatus> {
+    pub(super) fn fetch(nodes: &[SocketAddr], node: usize) -> Result<NodeStatus> {
         let mut status = NodeStatus::default();
         for (at, address) in nodes.iter().enumerate() {
             shards(*address)?.iter().for_each(|shard| status.add(shard, at, node));

@@ -44,12 +44,12 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
             sleep(AGAIN).await;
         }
         scene.take(Event::Committed { partition, position });
-        if let Some(told) = member.fetch_committed(partition, &mut chance).await {
-            scene.take(Event::OffsetFetched { partition, told });
+        if let Some(returned) = member.fetch_committed(partition, &mut chance).await {
+            scene.take(Event::OffsetFetched { partition, told: returned });
         }
         let known = scene.ledger().end(partition);
-        if let Some(told) = member.end(partition).await {
-            scene.take(Event::End { partition, known, told });
+        if let Some(returned) = member.end(partition).await {
+            scene.take(Event::End { partition, known, told: returned });
         }
         if !scene.is(Phase::Load) {
             return;
@@ -60,37 +60,37 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
 
 impl Member {
     async fn commit(&mut self, partition: usize, position: u64, chance: &mut Chance) -> bool {
-        let Some(node) = self.find(chance).await else { return false };
+        let Some(node) = self.find_coordinator(chance).await else { return false };
         let place = self.scene.places[partition];
         let part = OffsetCommitRequestPartition::default()
             .with_partition_index(place.number)
             .with_committed_offset(position as i64);
         let topic = OffsetCommitRequestTopic::default().with_name(name(place)).with_partitions(vec![part]);
-        let question = OffsetCommitRequest::default().with_group_id(GroupId(GROUP)).with_topics(vec![topic]);
-        let answer = self.links.ask::<OffsetCommitResponse>(node, Api::OffsetCommit, &question).await;
-        let told = self.heard(node, answer).and_then(|answer| {
-            answer.topics.first().and_then(|topic| topic.partitions.first()).map(|part| part.error_code)
+        let request = OffsetCommitRequest::default().with_group_id(GroupId(GROUP)).with_topics(vec![topic]);
+        let response = self.links.call::<OffsetCommitResponse>(node, Api::OffsetCommit, &request).await;
+        let returned = self.check_response(node, response).and_then(|response| {
+            response.topics.first().and_then(|topic| topic.partitions.first()).map(|part| part.error_code)
         });
-        self.expect(told == Some(0))
+        self.keep_coordinator_if(returned == Some(0))
     }
 
     async fn fetch_committed(&mut self, partition: usize, chance: &mut Chance) -> Option<u64> {
-        let node = self.find(chance).await?;
+        let node = self.find_coordinator(chance).await?;
         let place = self.scene.places[partition];
         let topic = OffsetFetchRequestTopic::default()
             .with_name(name(place))
             .with_partition_indexes(vec![place.number]);
-        let question =
+        let request =
             OffsetFetchRequest::default().with_group_id(GroupId(GROUP)).with_topics(Some(vec![topic]));
-        let answer = self.links.ask::<OffsetFetchResponse>(node, Api::OffsetFetch, &question).await;
-        let answer = self.heard(node, answer).filter(|answer| answer.error_code == 0);
-        let told = answer.and_then(|answer| {
-            let part = answer.topics.first().and_then(|topic| topic.partitions.first());
+        let response = self.links.call::<OffsetFetchResponse>(node, Api::OffsetFetch, &request).await;
+        let response = self.check_response(node, response).filter(|response| response.error_code == 0);
+        let returned = response.and_then(|response| {
+            let part = response.topics.first().and_then(|topic| topic.partitions.first());
             // Without a position there is -1: all the way back.
             part.filter(|part| part.error_code == 0).map(|part| part.committed_offset.max(0) as u64)
         });
-        self.expect(told.is_some());
-        told
+        self.keep_coordinator_if(returned.is_some());
+        returned
     }
 
     async fn end(&mut self, partition: usize) -> Option<u64> {
@@ -98,21 +98,21 @@ impl Member {
         let place = self.scene.places[partition];
         let part = ListOffsetsPartition::default().with_partition_index(place.number).with_timestamp(LATEST);
         let topic = ListOffsetsTopic::default().with_name(name(place)).with_partitions(vec![part]);
-        let question = ListOffsetsRequest::default().with_topics(vec![topic]);
-        let answer = self.links.ask::<ListOffsetsResponse>(node, Api::ListOffsets, &question).await;
-        let answer = self.heard(node, answer)?;
-        let part = answer.topics.first().and_then(|topic| topic.partitions.first())?;
+        let request = ListOffsetsRequest::default().with_topics(vec![topic]);
+        let response = self.links.call::<ListOffsetsResponse>(node, Api::ListOffsets, &request).await;
+        let response = self.check_response(node, response)?;
+        let part = response.topics.first().and_then(|topic| topic.partitions.first())?;
         (part.error_code == 0).then_some(part.offset.max(0) as u64)
     }
 
     /// The node that coordinates the group, by the word of any.
-    async fn find(&mut self, chance: &mut Chance) -> Option<usize> {
+    async fn find_coordinator(&mut self, chance: &mut Chance) -> Option<usize> {
         if self.coordinator.is_none() {
             let node = chance.below(self.scene.nodes.len());
-            let question = FindCoordinatorRequest::default().with_key(GROUP);
-            let answer =
-                self.links.ask::<FindCoordinatorResponse>(node, Api::FindCoordinator, &question).await;
-            let found = self.heard(node, answer).filter(|answer| answer.error_code == 0)?;
+            let request = FindCoordinatorRequest::default().with_key(GROUP);
+            let response =
+                self.links.call::<FindCoordinatorResponse>(node, Api::FindCoordinator, &request).await;
+            let found = self.check_response(node, response).filter(|response| response.error_code == 0)?;
             let found = SocketAddr::new(found.host.parse().ok()?, u16::try_from(found.port).ok()?);
             self.coordinator = self.scene.nodes.iter().position(|node| *node == found);
         }
@@ -120,15 +120,15 @@ impl Member {
     }
 
     /// Whoever is not served looks for the coordinator again.
-    fn expect(&mut self, is_served: bool) -> bool {
+    fn keep_coordinator_if(&mut self, is_served: bool) -> bool {
         if !is_served {
             self.coordinator = None;
         }
         is_served
     }
 
-    fn heard<A>(&self, node: usize, answer: io::Result<A>) -> Option<A> {
-        answer.inspect_err(|error| self.scene.judge(node, error)).ok()
+    fn check_response<A>(&self, node: usize, response: io::Result<A>) -> Option<A> {
+        response.inspect_err(|error| self.scene.judge(node, error)).ok()
     }
 }
 

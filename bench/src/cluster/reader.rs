@@ -26,11 +26,11 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 pub(super) async fn read(scene: Arc<Scene>, partition: usize, by: Reader) {
     while !is_at_end(&scene, partition, by) {
         if let Some(node) = scene.leader(partition) {
-            let talked = match Link::open(scene.nodes[node]).await {
-                Ok(link) => talk(&scene, link, (partition, node), by).await,
+            let result = match Link::open(scene.nodes[node]).await {
+                Ok(link) => fetch_from(&scene, link, (partition, node), by).await,
                 Err(error) => Err(error),
             };
-            talked.unwrap_or_else(|error| scene.judge(node, &error));
+            result.unwrap_or_else(|error| scene.judge(node, &error));
         }
         if !is_at_end(&scene, partition, by) {
             sleep(AGAIN).await;
@@ -48,7 +48,7 @@ fn is_at_end(scene: &Scene, partition: usize, by: Reader) -> bool {
 }
 
 /// Ends when the node refuses, and when another one leads.
-async fn talk(
+async fn fetch_from(
     scene: &Scene,
     mut link: Link,
     (partition, node): (usize, usize),
@@ -65,20 +65,25 @@ async fn talk(
         let topic = FetchTopic::default()
             .with_topic(TopicName(StrBytes::from_static_str(place.topic)))
             .with_partitions(vec![part]);
-        let question = FetchRequest::default()
+        let request = FetchRequest::default()
             .with_max_wait_ms(WAIT_MS)
             .with_min_bytes(1)
             .with_max_bytes(FETCH_BYTES)
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
-        let header = link.send(Api::Fetch, &question).await?;
-        let answer: FetchResponse = timeout(SILENCE_MAX, link.answer(header)).await??;
-        let told = answer.responses.first().and_then(|topic| topic.partitions.first());
-        match told {
-            Some(told) if told.error_code == 0 => {
-                take(scene, (partition, by), from, told.records.as_deref().unwrap_or_default());
+        let header = link.send(Api::Fetch, &request).await?;
+        let response: FetchResponse = timeout(SILENCE_MAX, link.receive(header)).await??;
+        let partition_response = response.responses.first().and_then(|topic| topic.partitions.first());
+        match partition_response {
+            Some(partition_response) if partition_response.error_code == 0 => {
+                record_batches(
+                    scene,
+                    (partition, by),
+                    from,
+                    partition_response.records.as_deref().unwrap_or_default(),
+                );
             }
-            Some(told) if told.error_code == OFFSET_OUT_OF_RANGE => {
+            Some(partition_response) if partition_response.error_code == OFFSET_OUT_OF_RANGE => {
                 scene.take(Event::OutOfRange { by, partition });
                 return Ok(());
             }
@@ -89,7 +94,7 @@ async fn talk(
 }
 
 /// Tells the checker of the records from an offset on. A batch may begin before it.
-pub(super) fn take(scene: &Scene, (partition, by): (usize, Reader), from: u64, bytes: &[u8]) {
+pub(super) fn record_batches(scene: &Scene, (partition, by): (usize, Reader), from: u64, bytes: &[u8]) {
     let now = scene.now();
     let mut ledger = scene.ledger();
     let mut batches = Batches::new(bytes);

@@ -18,12 +18,12 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// The leaders, by partition, and how many nodes each node names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Routes {
-    leaders: Vec<Option<Led>>,
+    leaders: Vec<Option<Leader>>,
     named: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Led {
+struct Leader {
     node: usize,
     epoch: i32,
 }
@@ -38,34 +38,34 @@ impl Routes {
     }
 
     /// Whether all partitions have a leader.
-    pub(super) fn are_whole(&self) -> bool {
+    pub(super) fn all_have_leaders(&self) -> bool {
         self.leaders.iter().all(Option::is_some)
     }
 
     /// A node that does not name all nodes to its clients.
-    pub(super) fn unaware(&self, running: &[usize]) -> Option<usize> {
+    pub(super) fn node_with_stale_brokers(&self, running: &[usize]) -> Option<usize> {
         running.iter().copied().find(|node| self.named[*node] < running.len())
     }
 
     /// Takes what a node says; an older epoch than what is known is old news. Tells whether anything is new.
-    fn learn(&mut self, scene: &Scene, node: usize, said: &MetadataResponse) -> bool {
+    fn update(&mut self, scene: &Scene, node: usize, response: &MetadataResponse) -> bool {
         let address = |id| {
-            let broker = said.brokers.iter().find(|broker| broker.node_id == id)?;
+            let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
             Some(SocketAddr::new(broker.host.parse().ok()?, u16::try_from(broker.port).ok()?))
         };
-        let named = std::mem::replace(&mut self.named[node], said.brokers.len());
-        let mut is_new = named != said.brokers.len();
-        for topic in &said.topics {
+        let named = std::mem::replace(&mut self.named[node], response.brokers.len());
+        let mut is_new = named != response.brokers.len();
+        for topic in &response.topics {
             let named = topic.name.as_ref().map(|name| name.as_str());
-            for told in &topic.partitions {
+            for partition in &topic.partitions {
                 let is_it = |place: &super::scene::Place| {
-                    Some(place.topic) == named && place.number == told.partition_index
+                    Some(place.topic) == named && place.number == partition.partition_index
                 };
                 let Some(at) = scene.places.iter().position(is_it) else { continue };
-                let leader = address(told.leader_id);
+                let leader = address(partition.leader_id);
                 let Some(node) = scene.nodes.iter().position(|node| Some(*node) == leader) else { continue };
-                let led = Some(Led { node, epoch: told.leader_epoch });
-                if self.leaders[at].is_none_or(|known| known.epoch < told.leader_epoch) {
+                let led = Some(Leader { node, epoch: partition.leader_epoch });
+                if self.leaders[at].is_none_or(|known| known.epoch < partition.leader_epoch) {
                     self.leaders[at] = led;
                     is_new = true;
                 }
@@ -76,30 +76,30 @@ impl Routes {
 }
 
 /// The question who leads the partitions of topics.
-fn about(topics: impl Iterator<Item = &'static str>) -> MetadataRequest {
+fn metadata_request(topics: impl Iterator<Item = &'static str>) -> MetadataRequest {
     let named =
         |topic| MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(topic))));
-    let question = MetadataRequest::default().with_topics(Some(topics.map(named).collect()));
-    question.with_allow_auto_topic_creation(false)
+    let request = MetadataRequest::default().with_topics(Some(topics.map(named).collect()));
+    request.with_allow_auto_topic_creation(false)
 }
 
 /// The node that leads a topic's first partition, by the word of any; none while nobody does.
 pub(super) async fn leader_of(links: &mut Links, topic: &'static str) -> io::Result<Option<usize>> {
-    let question = about(std::iter::once(topic));
-    let said: MetadataResponse = links.ask(0, Api::Metadata, &question).await?;
-    let first = said.topics.first().and_then(|topic| topic.partitions.first());
+    let request = metadata_request(std::iter::once(topic));
+    let response: MetadataResponse = links.call(0, Api::Metadata, &request).await?;
+    let first = response.topics.first().and_then(|topic| topic.partitions.first());
     // A node's number is its broker's.
     Ok(first.and_then(|first| usize::try_from(first.leader_id.0 - 1).ok()))
 }
 
 /// Asks a node again and again, until the run is over.
 pub(super) async fn follow(scene: Arc<Scene>, node: usize) {
-    let question = about(scene.script.topics.iter().map(|(topic, _)| *topic));
+    let request = metadata_request(scene.script.topics.iter().map(|(topic, _)| *topic));
     let mut links = Links::new(&scene.nodes);
     while !scene.is(Phase::Over) {
-        match links.ask::<MetadataResponse>(node, Api::Metadata, &question).await {
-            Ok(said) => {
-                scene.routes.send_if_modified(|routes| routes.learn(&scene, node, &said));
+        match links.call::<MetadataResponse>(node, Api::Metadata, &request).await {
+            Ok(response) => {
+                scene.routes.send_if_modified(|routes| routes.update(&scene, node, &response));
             }
             Err(error) => scene.judge(node, &error),
         }

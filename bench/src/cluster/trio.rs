@@ -137,7 +137,7 @@ impl Trio {
             fleet.hold(follower, true)?;
             let missed = run_count(producer.as_mut(), load.in_flight.into(), requests);
             fleet.hold(follower, false).and(missed)?;
-            let is_catching_up = || Ok(NodeStatus::ask(&fleet.natives(), follower)?.is_catching_up);
+            let is_catching_up = || Ok(NodeStatus::fetch(&fleet.natives(), follower)?.is_catching_up);
             wait_until("the follower begins to fetch what it has missed", is_catching_up)?;
             let sample = part.run(length)?;
             if !is_catching_up()? {
@@ -164,10 +164,12 @@ impl Trio {
         Box::new(RunAs::new(part, move |part, length| {
             let nodes = self.fleet.lock().unwrap_or_else(PoisonError::into_inner).natives();
             let topic = load.topic.to_owned();
-            let raft_group = growth::ask(&nodes, &MetadataRequest { topics: vec![topic.clone()] })?.topics[0]
+            let raft_group = growth::call_any_node(&nodes, &MetadataRequest { topics: vec![topic.clone()] })?
+                .topics[0]
                 .partitions[0]
                 .group;
-            let placed = growth::ask(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
+            let placed =
+                growth::call_any_node(&nodes, &ReplicasRequest { topic })?.partitions.remove(0).wanted;
             let free = (1..).map(NodeId).find(|node| placed.iter().all(|(has, _)| has != node));
             let to = placed[..NODES - 1].iter().map(|(node, _)| *node).chain(free).map(|node| (node, None));
             growth::admin_operation(&nodes, Order::Move(raft_group, to.collect()))?;

@@ -72,12 +72,12 @@ pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut chance: Chance
 
 /// An id for a producer, from any node.
 async fn new_producer(scene: &Scene, links: &mut Links, node: usize) -> Option<ProducerId> {
-    let question = InitProducerIdRequest::default()
+    let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_producer_id(flumen_kafka::messages::ProducerId(-1))
         .with_producer_epoch(-1);
-    match links.ask::<InitProducerIdResponse>(node, Api::InitProducerId, &question).await {
-        Ok(answer) => (answer.error_code == 0).then_some(ProducerId(answer.producer_id.0)),
+    match links.call::<InitProducerIdResponse>(node, Api::InitProducerId, &request).await {
+        Ok(response) => (response.error_code == 0).then_some(ProducerId(response.producer_id.0)),
         Err(error) => {
             scene.judge(node, &error);
             None
@@ -131,11 +131,11 @@ impl Writer {
     async fn run(&mut self, chance: &mut Chance) {
         while !self.is_done() {
             if let Some(node) = self.scene.leader(self.partition) {
-                let talked = match Link::open(self.scene.nodes[node]).await {
-                    Ok(link) => self.talk(link, node, chance).await,
+                let result = match Link::open(self.scene.nodes[node]).await {
+                    Ok(link) => self.produce_to(link, node, chance).await,
                     Err(error) => Err(error),
                 };
-                talked.unwrap_or_else(|error| self.scene.judge(node, &error));
+                result.unwrap_or_else(|error| self.scene.judge(node, &error));
             }
             if !self.is_done() {
                 sleep(AGAIN).await;
@@ -154,16 +154,16 @@ impl Writer {
 
     /// Everything that is open goes first, in its order. Ends when the node refuses something, after the answers to the
     /// rest, and when another node leads.
-    async fn talk(&mut self, mut link: Link, node: usize, chance: &mut Chance) -> io::Result<()> {
-        let (mut flying, mut is_refused) = (VecDeque::new(), false);
+    async fn produce_to(&mut self, mut link: Link, node: usize, chance: &mut Chance) -> io::Result<()> {
+        let (mut in_flight, mut is_refused) = (VecDeque::new(), false);
         for batch in &self.open {
-            flying.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
+            in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
         }
         let mut routes = self.scene.routes.subscribe();
-        let (partition, mut heard) = (self.partition, Instant::now());
+        let (partition, mut last_response) = (self.partition, Instant::now());
         loop {
             let goes_on = !is_refused && !self.is_dead;
-            if flying.is_empty() && (!goes_on || self.is_done()) {
+            if in_flight.is_empty() && (!goes_on || self.is_done()) {
                 return Ok(());
             }
             let has_room = goes_on && self.has_more() && self.open.len() < IN_FLIGHT_MAX;
@@ -171,11 +171,11 @@ impl Writer {
                 self.bursts -= 1;
                 self.next_burst = Instant::now() + self.scene.script.burst_every;
                 // What was said before a pause of our own is no silence.
-                heard = if flying.is_empty() { Instant::now() } else { heard };
+                last_response = if in_flight.is_empty() { Instant::now() } else { last_response };
                 for _ in 0..1 + chance.below(IN_FLIGHT_MAX - self.open.len()) {
                     self.add_batch(chance);
                     let batch = self.open.back().expect("it was just added");
-                    flying.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
+                    in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
                 }
                 // It is killed with all of this under way.
                 self.is_dead = self.bursts == 0 && chance.below(2) == 0;
@@ -183,18 +183,18 @@ impl Writer {
                     return Ok(());
                 }
             }
-            let header = flying.front().map(|(header, _): &(Header, u32)| *header);
+            let header = in_flight.front().map(|(header, _): &(Header, u32)| *header);
             tokio::select! {
-                answer = async { link.answer::<ProduceResponse>(header.expect("it is asked only with one")).await },
+                response = async { link.receive::<ProduceResponse>(header.expect("it is asked only with one")).await },
                     if header.is_some() =>
                 {
-                    let (_, first) = flying.pop_front().expect("its header was there");
-                    is_refused |= !self.judge(first, &answer?);
-                    heard = Instant::now();
+                    let (_, first) = in_flight.pop_front().expect("its header was there");
+                    is_refused |= !self.judge(first, &response?);
+                    last_response = Instant::now();
                 }
                 () = sleep_until(self.next_burst), if has_room => {}
                 _ = routes.wait_for(|routes| routes.leader(partition) != Some(node)) => return Ok(()),
-                () = sleep_until(heard + SILENCE_MAX), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
+                () = sleep_until(last_response + SILENCE_MAX), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
     }
@@ -225,15 +225,16 @@ impl Writer {
         let topic = TopicProduceData::default()
             .with_name(TopicName(StrBytes::from_static_str(place.topic)))
             .with_partition_data(vec![data]);
-        let question =
+        let request =
             ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![topic]);
-        link.send(Api::Produce, &question).await
+        link.send(Api::Produce, &request).await
     }
 
     /// Takes the answer to the batch that begins with this number; whether it is in the log.
-    fn judge(&mut self, first: u32, answer: &ProduceResponse) -> bool {
-        let told = answer.responses.first().and_then(|topic| topic.partition_responses.first());
-        let Some(told) = told else {
+    fn judge(&mut self, first: u32, response: &ProduceResponse) -> bool {
+        let partition_response =
+            response.responses.first().and_then(|topic| topic.partition_responses.first());
+        let Some(partition_response) = partition_response else {
             let place = self.scene.places[self.partition].name();
             self.scene.note(
                 Kind::Nonsense,
@@ -243,9 +244,14 @@ impl Writer {
             return false;
         };
         let is_oldest = self.open.front().is_some_and(|batch| batch.numbers.start == first);
-        match told.error_code {
+        match partition_response.error_code {
             0 | DUPLICATE_SEQUENCE => {
-                self.acked(first, u64::try_from(told.base_offset).ok().filter(|_| told.error_code == 0));
+                self.acked(
+                    first,
+                    u64::try_from(partition_response.base_offset)
+                        .ok()
+                        .filter(|_| partition_response.error_code == 0),
+                );
                 return true;
             }
             code if RETRIED.contains(&code) => {}
@@ -256,7 +262,10 @@ impl Writer {
                 let what = format!(
                     "writer {} is told error {code} for its batch from record {first} on, the oldest without an ack: {}",
                     self.id,
-                    told.error_message.as_ref().map_or("no reason given", |message| message.as_str()),
+                    partition_response
+                        .error_message
+                        .as_ref()
+                        .map_or("no reason given", |message| message.as_str()),
                 );
                 self.scene.note(Kind::Refused, &place, what);
                 self.is_dead = true;

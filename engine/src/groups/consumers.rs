@@ -17,17 +17,17 @@ impl<B: IoBackend> Shard<B> {
         self: &Rc<Self>,
         control: &Control<B>,
         now: Now,
-        ask: ConsumerHeartbeat,
+        request: ConsumerHeartbeat,
     ) -> Result<Answer> {
-        let (call, taker) = control.desk.wait();
+        let (call, taker) = control.desk.register_call();
         let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
         control.offsets.with(|offsets| {
-            let stored = offsets.subscription(&ask.group).and_then(Subscription::generation);
+            let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
             let mut coordinator = control.desk.coordinator.borrow_mut();
             coordinator.know_settings(offsets.group_settings().clone());
-            coordinator.consumer_heartbeat(now, call, ask, chance, stored);
+            coordinator.consumer_heartbeat(now, call, request, chance, stored);
         });
-        self.carry_out(control);
+        self.apply_effects(control);
         taker.take().await.ok_or_else(closing)?
     }
 }
@@ -47,7 +47,7 @@ impl<B: IoBackend> Control<B> {
 
     pub(super) fn describe_consumer_groups(
         &self,
-        ask: &DescribeConsumerGroups,
+        request: &DescribeConsumerGroups,
     ) -> Vec<Result<ConsumerGroupDescription>> {
         let live = self.desk.coordinator.borrow();
         self.offsets.with(|offsets| {
@@ -55,7 +55,7 @@ impl<B: IoBackend> Control<B> {
                 let last = offsets.subscription(group).and_then(Subscription::generation);
                 live.describe_consumers(group, last)
             };
-            ask.groups.iter().map(describe).collect()
+            request.groups.iter().map(describe).collect()
         })
     }
 }

@@ -5,7 +5,7 @@ use super::queues::KnownQueues;
 use super::share_groups::ShareGroups;
 use super::{
     Answer, Ask, Call, ClearOffsets, CommitOffsets, CommittedOffset, Coordinator, DeleteOffsets, Effect,
-    FetchOffsets, GroupDescription, GroupListing, GroupStatus, Now, Question, Settings, Why, check_named,
+    FetchOffsets, GroupDescription, GroupListing, GroupRequest, GroupStatus, Now, Settings, Why, check_named,
     unknown_group,
 };
 use crate::control::Control;
@@ -27,19 +27,19 @@ use std::rc::Rc;
 pub(crate) struct GroupCoordinator {
     pub(super) coordinator: RefCell<Coordinator>,
     pub(super) shares: ShareGroups,
-    waiting: RefCell<BTreeMap<Call, Giver<Result<Answer>>>>,
+    pending_calls: RefCell<BTreeMap<Call, Giver<Result<Answer>>>>,
     next_call: Cell<u64>,
     /// Groups with commits under way, and how many: the state does not show yet that they are used.
     committing: RefCell<BTreeMap<SubscriptionName, usize>>,
     /// The term in which this node leads the groups and has taken over the durable ones: before, nobody's membership can be told.
     pub(super) term: Cell<Option<Term>>,
     /// Deleted topics in which positions were deleted too.
-    pub(super) forgotten: RefCell<BTreeSet<TopicId>>,
+    pub(super) cleaned_topics: RefCell<BTreeSet<TopicId>>,
     /// The queues that there are, as of these metadata: their owners are thrown out when another one takes the name.
     pub(super) queues: RefCell<KnownQueues>,
     /// Until when the clock's task sleeps.
     pub(super) asleep_until: Cell<Mono>,
-    pub(super) earlier: Notify,
+    pub(super) wakeup: Notify,
 }
 
 impl GroupCoordinator {
@@ -47,14 +47,14 @@ impl GroupCoordinator {
         GroupCoordinator {
             coordinator: RefCell::new(Coordinator::new(Settings::of(limits))),
             shares: ShareGroups::default(),
-            waiting: RefCell::default(),
+            pending_calls: RefCell::default(),
             next_call: Cell::new(0),
             committing: RefCell::default(),
             term: Cell::new(None),
-            forgotten: RefCell::default(),
+            cleaned_topics: RefCell::default(),
             queues: RefCell::default(),
             asleep_until: Cell::new(Mono(0)),
-            earlier: Notify::new(),
+            wakeup: Notify::new(),
         }
     }
 
@@ -62,52 +62,52 @@ impl GroupCoordinator {
     pub(crate) fn close(&self, why: &Error) {
         self.term.set(None);
         self.shares.members.take();
-        let waiting = self.waiting.take();
+        let waiting = self.pending_calls.take();
         waiting.into_values().for_each(|giver| giver.give(Err(why.clone())));
-        self.earlier.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// There may be something to do before the clock's task wakes by itself.
-    pub(crate) fn look_again(&self) {
+    pub(crate) fn wake(&self) {
         if self.term.get().is_some() {
-            self.earlier.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
-    pub(super) fn wait(&self) -> (Call, Taker<Result<Answer>>) {
+    pub(super) fn register_call(&self) -> (Call, Taker<Result<Answer>>) {
         let call = Call(self.next_call.get());
         self.next_call.set(call.0 + 1);
         let (giver, taker) = oneshot();
-        self.waiting.borrow_mut().insert(call, giver);
+        self.pending_calls.borrow_mut().insert(call, giver);
         (call, taker)
     }
 
-    fn give(&self, call: Call, answer: Result<Answer>) {
-        let giver = self.waiting.borrow_mut().remove(&call);
+    fn respond(&self, call: Call, response: Result<Answer>) {
+        let giver = self.pending_calls.borrow_mut().remove(&call);
         if let Some(giver) = giver {
-            giver.give(answer);
+            giver.give(response);
         }
     }
 
     /// Notes a commit until it is answered.
-    fn note_commit(&self, group: &SubscriptionName) -> Committing<'_> {
+    fn track_commit(&self, group: &SubscriptionName) -> PendingCommit<'_> {
         *self.committing.borrow_mut().entry(group.clone()).or_default() += 1;
-        Committing { desk: self, group: group.clone() }
+        PendingCommit { desk: self, group: group.clone() }
     }
 
     /// Whether the group is used, though its state does not show that yet.
-    pub(super) fn is_busy(&self, group: &SubscriptionName) -> bool {
+    pub(super) fn has_pending_commit(&self, group: &SubscriptionName) -> bool {
         self.committing.borrow().contains_key(group)
     }
 }
 
 /// A commit under way.
-struct Committing<'a> {
+struct PendingCommit<'a> {
     desk: &'a GroupCoordinator,
     group: SubscriptionName,
 }
 
-impl Drop for Committing<'_> {
+impl Drop for PendingCommit<'_> {
     fn drop(&mut self) {
         let mut committing = self.desk.committing.borrow_mut();
         if let Some(left) = committing.get_mut(&self.group) {
@@ -124,15 +124,15 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// What the question's answer says; beside that [`Code::NotReady`] and [`Code::Closed`] while the node begins and ends.
-    pub async fn ask<Q: Question>(self: &Rc<Self>, question: Q) -> Result<Q::Answer> {
-        self.answer(question.into()).await.map(Q::take)
+    pub async fn request<Q: GroupRequest>(self: &Rc<Self>, request: Q) -> Result<Q::Response> {
+        self.handle_request(request.into()).await.map(Q::from_response)
     }
 
     /// Answers a question on shard 0, wherever it comes from.
     ///
     /// # Errors
     /// As [`Shard::ask`].
-    pub async fn answer(self: &Rc<Self>, ask: Ask) -> Result<Answer> {
+    pub async fn handle_request(self: &Rc<Self>, request: Ask) -> Result<Answer> {
         let control = self.control_or_refuse()?;
         let desk = &control.desk;
         // Damaged positions are told to nobody, and no membership can be kept beside them.
@@ -142,70 +142,80 @@ impl<B: IoBackend> Shard<B> {
             return Err(Error::new(Code::NotReady, message));
         }
         self.expel_owners(control);
-        let now = self.moment();
+        let now = self.now();
         desk.coordinator.borrow_mut().know(self.view());
         desk.shares.members.borrow_mut().sweep(now.mono);
-        control.check_kind(&ask)?;
-        Ok(match ask {
-            Ask::JoinGroup(ask) => {
-                let (call, taker) = desk.wait();
+        control.check_kind(&request)?;
+        Ok(match request {
+            Ask::JoinGroup(request) => {
+                let (call, taker) = desk.register_call();
                 let chance = (u128::from(self.backend.entropy()) << 64) | u128::from(self.backend.entropy());
                 control.offsets.with(|offsets| {
-                    let stored = offsets.subscription(&ask.group).and_then(Subscription::generation);
-                    desk.coordinator.borrow_mut().join(now, call, ask, chance, stored);
+                    let stored = offsets.subscription(&request.group).and_then(Subscription::generation);
+                    desk.coordinator.borrow_mut().join(now, call, request, chance, stored);
                 });
-                self.carry_out(control);
+                self.apply_effects(control);
                 taker.take().await.ok_or_else(closing)??
             }
-            Ask::SyncGroup(ask) => {
-                let (call, taker) = desk.wait();
-                desk.coordinator.borrow_mut().sync(now, call, ask);
-                self.carry_out(control);
+            Ask::SyncGroup(request) => {
+                let (call, taker) = desk.register_call();
+                desk.coordinator.borrow_mut().sync(now, call, request);
+                self.apply_effects(control);
                 taker.take().await.ok_or_else(closing)??
             }
-            Ask::Heartbeat(ask) => Answer::Heartbeat(desk.coordinator.borrow_mut().heartbeat(now, &ask)?),
-            Ask::LeaveGroup(ask) => {
-                let answers = desk.coordinator.borrow_mut().leave(now, ask);
-                self.carry_out(control);
-                Answer::LeaveGroup(answers?)
+            Ask::Heartbeat(request) => {
+                Answer::Heartbeat(desk.coordinator.borrow_mut().heartbeat(now, &request)?)
             }
-            Ask::CommitOffsets(ask) => Answer::CommitOffsets(self.commit_offsets(control, ask).await?),
-            Ask::FetchOffsets(ask) => {
-                control.check_known(&ask)?;
+            Ask::LeaveGroup(request) => {
+                let responses = desk.coordinator.borrow_mut().leave(now, request);
+                self.apply_effects(control);
+                Answer::LeaveGroup(responses?)
+            }
+            Ask::CommitOffsets(request) => {
+                Answer::CommitOffsets(self.commit_offsets(control, request).await?)
+            }
+            Ask::FetchOffsets(request) => {
+                control.check_known(&request)?;
                 self.confirm_leading(&control.offsets).await?;
-                let mut found = control.offsets.with(|offsets| committed(offsets, &ask));
-                control.begin_queues(&ask, &mut found);
+                let mut found = control.offsets.with(|offsets| committed(offsets, &request));
+                control.begin_queues(&request, &mut found);
                 Answer::FetchOffsets(found)
             }
             Ask::ListGroups(_) => Answer::ListGroups(control.list_groups()),
-            Ask::DescribeGroups(ask) => {
-                let groups = ask.groups.iter().map(|group| control.describe_group(group));
+            Ask::DescribeGroups(request) => {
+                let groups = request.groups.iter().map(|group| control.describe_group(group));
                 Answer::DescribeGroups(groups.collect())
             }
-            Ask::DeleteGroups(ask) => {
-                let mut answers = Vec::with_capacity(ask.groups.len());
-                for group in &ask.groups {
-                    answers.push(self.delete_group(control, group).await);
+            Ask::DeleteGroups(request) => {
+                let mut responses = Vec::with_capacity(request.groups.len());
+                for group in &request.groups {
+                    responses.push(self.delete_group(control, group).await);
                 }
-                Answer::DeleteGroups(answers)
+                Answer::DeleteGroups(responses)
             }
-            Ask::DeleteOffsets(ask) => Answer::DeleteOffsets(self.delete_offsets(control, ask).await?),
-            Ask::ConsumerHeartbeat(ask) => self.hear_consumer(control, now, ask).await?,
+            Ask::DeleteOffsets(request) => {
+                Answer::DeleteOffsets(self.delete_offsets(control, request).await?)
+            }
+            Ask::ConsumerHeartbeat(request) => self.hear_consumer(control, now, request).await?,
             Ask::ListConsumerGroups(_) => Answer::ListConsumerGroups(control.list_consumer_groups()),
-            Ask::DescribeConsumerGroups(ask) => {
-                Answer::DescribeConsumerGroups(control.describe_consumer_groups(&ask))
+            Ask::DescribeConsumerGroups(request) => {
+                Answer::DescribeConsumerGroups(control.describe_consumer_groups(&request))
             }
-            Ask::ShareHeartbeat(ask) => Answer::ShareHeartbeat(self.hear_sharer(control, ask).await?),
-            Ask::DescribeShareGroups(ask) => {
-                let groups = ask.groups.iter().map(|group| control.describe_share_group(group, now.mono));
+            Ask::ShareHeartbeat(request) => Answer::ShareHeartbeat(self.hear_sharer(control, request).await?),
+            Ask::DescribeShareGroups(request) => {
+                let groups = request.groups.iter().map(|group| control.describe_share_group(group, now.mono));
                 Answer::DescribeShareGroups(groups.collect())
             }
-            Ask::AlterShareGroup(ask) => Answer::AlterShareGroup(self.alter_share_group(control, ask).await?),
-            Ask::ClearOffsets(ask) => Answer::ClearOffsets(self.clear_offsets(control, ask).await?),
-            Ask::AlterGroupSettings(ask) => {
-                Answer::AlterGroupSettings(self.alter_group_settings(control, ask).await?)
+            Ask::AlterShareGroup(request) => {
+                Answer::AlterShareGroup(self.alter_share_group(control, request).await?)
             }
-            Ask::ListGroupSettings(ask) => Answer::ListGroupSettings(control.list_group_settings(&ask)),
+            Ask::ClearOffsets(request) => Answer::ClearOffsets(self.clear_offsets(control, request).await?),
+            Ask::AlterGroupSettings(request) => {
+                Answer::AlterGroupSettings(self.alter_group_settings(control, request).await?)
+            }
+            Ask::ListGroupSettings(request) => {
+                Answer::ListGroupSettings(control.list_group_settings(&request))
+            }
         })
     }
 
@@ -227,7 +237,7 @@ impl<B: IoBackend> Shard<B> {
         }
         control.check_kind(&Ask::CommitOffsets(commit.clone()))?;
         control.check_queues(&commit)?;
-        control.desk.coordinator.borrow_mut().check_commit(self.moment(), &commit, is_known)?;
+        control.desk.coordinator.borrow_mut().check_commit(self.now(), &commit, is_known)?;
         commit.offsets.truncate(committed);
         for (topic, partitions) in by_topic {
             let reset = Command::Reset { subscription: subscription.clone(), topic, partitions };
@@ -237,25 +247,25 @@ impl<B: IoBackend> Shard<B> {
         self.commit_offsets(control, commit).await
     }
 
-    async fn commit_offsets(&self, control: &Control<B>, ask: CommitOffsets) -> Result<()> {
-        let now = self.moment();
-        let is_known = control.offsets.with(|offsets| offsets.subscription(&ask.group).is_some());
-        control.check_queues(&ask)?;
+    async fn commit_offsets(&self, control: &Control<B>, request: CommitOffsets) -> Result<()> {
+        let now = self.now();
+        let is_known = control.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
+        control.check_queues(&request)?;
         // Whatever there is can be moved, but no new native subscription gets such a name.
-        let subscription = match ask.is_native && !is_known {
-            true => SubscriptionName::new(&ask.group)?,
-            false => SubscriptionName::of_group(&ask.group)?,
+        let subscription = match request.is_native && !is_known {
+            true => SubscriptionName::new(&request.group)?,
+            false => SubscriptionName::of_group(&request.group)?,
         };
-        control.desk.coordinator.borrow_mut().check_commit(now, &ask, is_known)?;
-        let _committing = control.desk.note_commit(&subscription);
+        control.desk.coordinator.borrow_mut().check_commit(now, &request, is_known)?;
+        let _committing = control.desk.track_commit(&subscription);
         // Proposed before anything else can happen to the group: so the log has all in the order of this check.
-        if !(is_known || ask.is_native || control.desk.coordinator.borrow().has(&ask.group)) {
+        if !(is_known || request.is_native || control.desk.coordinator.borrow().has(&request.group)) {
             // Consumers that belong to no group: a native subscription would stay for ever.
             let (group, generation) = (subscription.clone(), Generation::of_nobody(now.wall));
             let set = SetGeneration { group, bounds: self.bounds(), generation };
             drop(self.propose_offsets_command(&Command::SetGeneration(set)));
         }
-        let commit = Commit { subscription, time: now.wall, bounds: self.bounds(), entries: ask.offsets };
+        let commit = Commit { subscription, time: now.wall, bounds: self.bounds(), entries: request.offsets };
         self.commit_offsets_command(&Command::Commit(commit)).await.map(|_| ())
     }
 
@@ -265,51 +275,52 @@ impl<B: IoBackend> Shard<B> {
         self.commit_offsets_command(&Command::DeleteSubscription { subscription }).await.map(|_| ())
     }
 
-    async fn delete_offsets(&self, control: &Control<B>, ask: DeleteOffsets) -> Result<Vec<Result<()>>> {
-        check_named(&ask.group)?;
-        let name = SubscriptionName::of_group(&ask.group)?;
-        let is_known = control.offsets.with(|offsets| offsets.subscription(&ask.group).is_some());
-        if !is_known && !control.desk.coordinator.borrow().has(&ask.group) {
-            return Err(unknown_group(&ask.group));
+    async fn delete_offsets(&self, control: &Control<B>, request: DeleteOffsets) -> Result<Vec<Result<()>>> {
+        check_named(&request.group)?;
+        let name = SubscriptionName::of_group(&request.group)?;
+        let is_known = control.offsets.with(|offsets| offsets.subscription(&request.group).is_some());
+        if !is_known && !control.desk.coordinator.borrow().has(&request.group) {
+            return Err(unknown_group(&request.group));
         }
-        control.desk.coordinator.borrow().check_forget(&ask.group, std::iter::empty())?;
-        let mut answers = Vec::with_capacity(ask.topics.len());
-        for topic in ask.topics {
+        control.desk.coordinator.borrow().check_forget(&request.group, std::iter::empty())?;
+        let mut responses = Vec::with_capacity(request.topics.len());
+        for topic in request.topics {
             // Each check reads the subscriptions of all members.
             self.backend.yield_now().await;
             let names = std::iter::once(topic.name.as_str());
-            let mut answer = control.desk.coordinator.borrow().check_forget(&ask.group, names)?.remove(0);
+            let mut response =
+                control.desk.coordinator.borrow().check_forget(&request.group, names)?.remove(0);
             // To the command, no partitions mean all of them.
-            if answer.is_ok() && is_known && !topic.partitions.is_empty() {
+            if response.is_ok() && is_known && !topic.partitions.is_empty() {
                 let (subscription, partitions) = (name.clone(), topic.partitions);
                 let reset = Command::Reset { subscription, topic: topic.topic, partitions };
-                answer = self.commit_offsets_command(&reset).await.map(|_| ());
+                response = self.commit_offsets_command(&reset).await.map(|_| ());
             }
-            answers.push(answer);
+            responses.push(response);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Does what the coordinator wants done.
-    pub(super) fn carry_out(self: &Rc<Self>, control: &Control<B>) {
+    pub(super) fn apply_effects(self: &Rc<Self>, control: &Control<B>) {
         let desk = &control.desk;
         let effects = desk.coordinator.borrow_mut().take_effects();
         for effect in effects {
             match effect {
-                Effect::Joined(call, answer) => desk.give(call, answer.map(Answer::JoinGroup)),
-                Effect::Synced(call, answer) => desk.give(call, answer.map(Answer::SyncGroup)),
-                Effect::Heard(call, answer) => desk.give(call, answer.map(Answer::ConsumerHeartbeat)),
-                Effect::Store { group, generation, why } => self.store(group, generation, why),
+                Effect::Joined(call, response) => desk.respond(call, response.map(Answer::JoinGroup)),
+                Effect::Synced(call, response) => desk.respond(call, response.map(Answer::SyncGroup)),
+                Effect::Heard(call, response) => desk.respond(call, response.map(Answer::ConsumerHeartbeat)),
+                Effect::Store { group, generation, why } => self.store_generation(group, generation, why),
             }
         }
         let wake = desk.coordinator.borrow().next_wake();
         if wake.is_some_and(|wake| wake < desk.asleep_until.get()) {
-            desk.earlier.notify_one();
+            desk.wakeup.notify_one();
         }
     }
 
     /// Proposed now, so that commits and generations stand in the log as they were decided.
-    fn store(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: Why) {
+    fn store_generation(self: &Rc<Self>, group: SubscriptionName, generation: Generation, why: Why) {
         let set = SetGeneration { group: group.clone(), bounds: self.bounds(), generation };
         let proposed = self.propose_offsets_command(&Command::SetGeneration(set));
         let term = self.control().and_then(|control| control.desk.term.get());
@@ -322,12 +333,12 @@ impl<B: IoBackend> Shard<B> {
             // Whoever has taken over since knows by himself what is durable.
             let is_same = |control: &&Control<B>| term.is_some() && control.desk.term.get() == term;
             let Some(control) = this.control().filter(is_same) else { return };
-            control.desk.coordinator.borrow_mut().stored(this.moment(), &group, why, result);
-            this.carry_out(control);
+            control.desk.coordinator.borrow_mut().stored(this.now(), &group, why, result);
+            this.apply_effects(control);
         }));
     }
 
-    pub(crate) fn moment(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         Now { mono: self.backend.now(), wall: self.timestamp() }
     }
 
@@ -381,14 +392,14 @@ fn type_of(subscription: &Subscription) -> Box<str> {
     subscription.generation().map(|generation| generation.protocol_type.clone()).unwrap_or_default()
 }
 
-fn committed(offsets: &Offsets, ask: &FetchOffsets) -> Vec<CommittedOffset> {
-    let Some(subscription) = offsets.subscription(&ask.group) else { return Vec::new() };
+fn committed(offsets: &Offsets, request: &FetchOffsets) -> Vec<CommittedOffset> {
+    let Some(subscription) = offsets.subscription(&request.group) else { return Vec::new() };
     let of = |topic, partition, committed_offset: &crate::offsets::OffsetAndMetadata| CommittedOffset {
         topic,
         partition,
         committed: committed_offset.clone(),
     };
-    match &ask.of {
+    match &request.of {
         None => subscription
             .offsets()
             .map(|(topic, number, committed_offset)| of(topic, number, committed_offset))

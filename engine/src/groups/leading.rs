@@ -37,7 +37,7 @@ impl<B: IoBackend> Shard<B> {
     /// Takes over the groups that are durable: their members go on.
     fn take_over_groups(&self, control: &Control<B>, term: Term) {
         control.desk.close(&moved());
-        let now = self.moment();
+        let now = self.now();
         control.offsets.with(|offsets| {
             let mut coordinator = control.desk.coordinator.borrow_mut();
             *coordinator = Coordinator::new(Settings::of(&self.limits));
@@ -49,7 +49,7 @@ impl<B: IoBackend> Shard<B> {
                 coordinator.restore(now, name, stored);
             }
         });
-        control.desk.forgotten.take();
+        control.desk.cleaned_topics.take();
         control.desk.queues.take();
         control.desk.term.set(Some(term));
     }
@@ -61,7 +61,7 @@ impl<B: IoBackend> Shard<B> {
         let began = self.backend.now();
         let mut expire_at = began.plus(EXPIRE_EVERY);
         while !self.closing.get() {
-            let news = select2(desk.earlier.notified(), control.offsets.turned.notified());
+            let news = select2(desk.wakeup.notified(), control.offsets.turned.notified());
             let Some(term) = control.offsets.serving_term() else {
                 if desk.term.get().is_some() {
                     desk.close(&moved());
@@ -73,9 +73,9 @@ impl<B: IoBackend> Shard<B> {
                 self.take_over_groups(control, term);
             }
             desk.coordinator.borrow_mut().know(self.view());
-            desk.coordinator.borrow_mut().tick(self.moment());
+            desk.coordinator.borrow_mut().tick(self.now());
             self.expel_owners(control);
-            self.carry_out(control);
+            self.apply_effects(control);
             self.forget_deleted(control);
             if expire_at <= self.backend.now() {
                 expire_at = self.backend.now().plus(EXPIRE_EVERY);
@@ -98,7 +98,7 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         let view = control.metadata.with(Metadata::view);
-        let mut forgotten = control.desk.forgotten.borrow_mut();
+        let mut forgotten = control.desk.cleaned_topics.borrow_mut();
         forgotten.retain(|topic| view.tombstone(*topic).is_some());
         for topic in view.tombstones().map(|tombstone| tombstone.topic) {
             if forgotten.insert(topic) {
@@ -168,7 +168,7 @@ impl<B: IoBackend> Shard<B> {
         now: UnixMillis,
         unused_ms: u64,
     ) -> Vec<Command> {
-        if control.desk.is_busy(name) {
+        if control.desk.has_pending_commit(name) {
             return Vec::new();
         }
         let coordinator = control.desk.coordinator.borrow();

@@ -47,12 +47,12 @@ impl<B: IoBackend> Shard<B> {
                 instance: member.instance.as_deref().map(str::to_owned),
             };
             let members = group.members.iter().map(leave).collect();
-            let left = coordinator.leave(self.moment(), LeaveGroup { group: name.to_owned(), members });
+            let left = coordinator.leave(self.now(), LeaveGroup { group: name.to_owned(), members });
             expelled |= left.is_ok();
         }
         drop(known);
         if expelled {
-            self.carry_out(control);
+            self.apply_effects(control);
         }
     }
 
@@ -90,10 +90,10 @@ impl<B: IoBackend> Control<B> {
 
     /// Another node may have made a topic that this one has not heard of yet. To say that nothing is committed there would send a
     /// queue's owner to the end.
-    pub(super) fn check_known(&self, ask: &FetchOffsets) -> Result<()> {
+    pub(super) fn check_known(&self, request: &FetchOffsets) -> Result<()> {
         let view = self.metadata.with(Metadata::view);
         let is_known = |topic| view.topic_by_id(topic).is_some() || view.tombstone(topic).is_some();
-        match ask.of.iter().flatten().all(|(topic, _)| is_known(*topic)) {
+        match request.of.iter().flatten().all(|(topic, _)| is_known(*topic)) {
             true => Ok(()),
             false => Err(Error::new(
                 Code::NotReady,
@@ -104,10 +104,10 @@ impl<B: IoBackend> Control<B> {
 
     /// An owner that has committed nothing begins with the first record that there is. Told that it has no offset, a client may
     /// begin at the end, and its first commit would delete what nobody has read.
-    pub(super) fn begin_queues(&self, ask: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
-        let Some(queue) = self.queue_of(&ask.group) else { return };
+    pub(super) fn begin_queues(&self, request: &FetchOffsets, found: &mut Vec<CommittedOffset>) {
+        let Some(queue) = self.queue_of(&request.group) else { return };
         let all = || queue.partitions.iter().map(|partition| (queue.id, partition.number)).collect();
-        let wanted = ask.of.clone().unwrap_or_else(all);
+        let wanted = request.of.clone().unwrap_or_else(all);
         let mut listed: BTreeSet<_> = found.iter().map(|one| (one.topic, one.partition)).collect();
         for (topic, partition) in wanted.into_iter().filter(|(topic, _)| *topic == queue.id) {
             if listed.insert((topic, partition)) {
@@ -120,16 +120,16 @@ impl<B: IoBackend> Control<B> {
     }
 
     /// Kafka's tools move a group that nobody is in, and cannot ask whether all that is passed by shall be deleted.
-    pub(super) fn check_queues(&self, ask: &CommitOffsets) -> Result<()> {
-        let is_member = !ask.member.is_empty() || ask.is_native;
-        let Some(queue) = self.queue_of(&ask.group).filter(|_| !is_member) else { return Ok(()) };
+    pub(super) fn check_queues(&self, request: &CommitOffsets) -> Result<()> {
+        let is_member = !request.member.is_empty() || request.is_native;
+        let Some(queue) = self.queue_of(&request.group).filter(|_| !is_member) else { return Ok(()) };
         let known = |(topic, partition): (TopicId, _)| {
             self.offsets.with(|offsets| {
-                let owner = offsets.subscription(&ask.group)?;
+                let owner = offsets.subscription(&request.group)?;
                 Some(owner.committed_offset(topic, partition)?.offset)
             })
         };
-        let passes_by = ask
+        let passes_by = request
             .offsets
             .iter()
             .filter(|entry| entry.topic == queue.id)
@@ -139,7 +139,7 @@ impl<B: IoBackend> Control<B> {
         }
         let message = format!(
             "{0} is a queue, and moving its own group forward deletes what is passed by: use `flumen queue purge {0}`, or consume as a member of the group",
-            ask.group
+            request.group
         );
         Err(Error::new(Code::InvalidRequest, message))
     }

@@ -57,44 +57,44 @@ impl Drop for Changing<'_> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    pub(super) async fn hear_sharer(&self, control: &Control<B>, ask: ShareHeartbeat) -> Result<Heard> {
-        let stored = match control.share_group(&ask.group) {
-            None if ask.joins()? => {
+    pub(super) async fn hear_sharer(&self, control: &Control<B>, request: ShareHeartbeat) -> Result<Heard> {
+        let stored = match control.share_group(&request.group) {
+            None if request.joins()? => {
                 let make =
-                    AlterShareGroup { group: ask.group.clone(), change: ShareChange::Read(Vec::new()) };
+                    AlterShareGroup { group: request.group.clone(), change: ShareChange::Read(Vec::new()) };
                 self.alter_share_group(control, make).await?
             }
             stored => stored.unwrap_or_default(),
         };
         let mut members = control.desk.shares.members.borrow_mut();
-        members.hear(self.backend.now(), &ask, &stored, &self.view(), &Settings::of(&self.limits))
+        members.hear(self.backend.now(), &request, &stored, &self.view(), &Settings::of(&self.limits))
     }
 
     pub(super) async fn alter_share_group(
         &self,
         control: &Control<B>,
-        ask: AlterShareGroup,
+        request: AlterShareGroup,
     ) -> Result<ShareGroup> {
-        check_named(&ask.group)?;
-        let group = SubscriptionName::of_group(&ask.group)?;
-        let _turn = control.desk.shares.turn_of(&ask.group).await;
+        check_named(&request.group)?;
+        let group = SubscriptionName::of_group(&request.group)?;
+        let _turn = control.desk.shares.turn_of(&request.group).await;
         control.offsets.check_serving()?;
-        let before = control.share_group(&ask.group);
+        let before = control.share_group(&request.group);
         if before.is_none() && control.is_consumer_group(&group) {
             let message = format!(
                 "{group} is a consumer group: take another name for the share group, or delete that one"
             );
             return Err(Error::new(Code::UnknownSubscription, message));
         }
-        let mut after = before.clone().unwrap_or_default().altered(&ask.change)?;
-        after.update_partition_counts(&self.view(), self.moment().wall);
+        let mut after = before.clone().unwrap_or_default().altered(&request.change)?;
+        after.update_partition_counts(&self.view(), self.now().wall);
         if before.as_ref() == Some(&after) {
             return self.confirm_leading(&control.offsets).await.map(|()| after);
         }
         // Deleted topics go with the next change. Of one that this node has not heard of yet, whoever reads it tells again.
         let (view, old) = (self.view(), before.map(|group| group.topics).unwrap_or_default());
         after.topics.retain(|topic| view.topic_by_id(*topic).is_some() || old.binary_search(topic).is_err());
-        let generation = after.generation(self.moment().wall);
+        let generation = after.generation(self.now().wall);
         let set = SetGeneration { group, bounds: self.bounds(), generation };
         self.commit_offsets_command(&Command::SetGeneration(set)).await.map(|_| after)
     }
@@ -120,15 +120,15 @@ impl<B: IoBackend> Control<B> {
         let name = group.as_str();
         self.offsets.with(|offsets| offsets.subscription(name).is_some_and(|known| known.count() > 0))
             || self.desk.coordinator.borrow().has(name)
-            || self.desk.is_busy(group)
+            || self.desk.has_pending_commit(group)
     }
 
     /// Refuses consumers the name of a share group.
-    pub(super) fn check_kind(&self, ask: &Ask) -> Result<()> {
-        let (group, code) = match ask {
-            Ask::JoinGroup(ask) => (&ask.group, Code::InconsistentProtocol),
-            Ask::ConsumerHeartbeat(ask) => (&ask.group, Code::UnknownSubscription),
-            Ask::CommitOffsets(ask) => (&ask.group, Code::UnknownSubscription),
+    pub(super) fn check_kind(&self, request: &Ask) -> Result<()> {
+        let (group, code) = match request {
+            Ask::JoinGroup(request) => (&request.group, Code::InconsistentProtocol),
+            Ask::ConsumerHeartbeat(request) => (&request.group, Code::UnknownSubscription),
+            Ask::CommitOffsets(request) => (&request.group, Code::UnknownSubscription),
             _ => return Ok(()),
         };
         if self.is_share_group(group) || self.desk.shares.changing.borrow().contains(group) {

@@ -9,29 +9,29 @@
 //! place. A group id has at most 249 bytes. What a group's members say and are assigned is bounded, and so are the members
 //! themselves ([`Settings`]).
 
-mod ask;
 mod consumer;
 mod consumer_settings;
 mod coordinator;
 mod group;
 mod member;
+mod requests;
 mod share_group;
 mod subscribed;
 #[cfg(test)]
 mod tests;
 
 pub use crate::offsets::Protocol;
-pub use ask::{
-    AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
-    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
-    DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupStatus, Heard,
-    Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup, ListConsumerGroups,
-    ListGroupSettings, ListGroups, MemberDescription, Question, SyncGroup, Synced, TopicOffsets,
-};
 pub use consumer::Assigned;
 pub use consumer_settings::{CONSUMER_SETTINGS, CONSUMER_SETTINGS_PREFIX, ConsumerSetting, ConsumerSettings};
 pub use coordinator::{Coordinator, Effect, Now, Settings, Why, check_named, unknown_group};
 pub use member::Call;
+pub use requests::{
+    AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
+    ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
+    DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupRequest,
+    GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
+    ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, SyncGroup, Synced, TopicOffsets,
+};
 pub use share_group::{
     AlterShareGroup, DescribeShareGroups, SHARE, SHARE_SETTINGS, ShareChange, ShareGroup,
     ShareGroupDescription, ShareHeartbeat, ShareMembers, ShareSetting,

@@ -124,7 +124,7 @@ pub fn consumer(member: &str) -> JoinGroup {
 }
 
 pub async fn join(shard: &Rc<Shard<MemBackend>>, member: &str) -> Result<Joined> {
-    match shard.ask(consumer(member)).await? {
+    match shard.request(consumer(member)).await? {
         Join::Joined(joined) => Ok(joined),
         Join::WithId(id) => panic!("nobody asked for an id first: {id}"),
     }
@@ -135,7 +135,7 @@ pub async fn sync(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<Byte
     let share = Bytes::from(joined.generation.to_string());
     let assignments =
         joined.members.iter().map(|member| (member.member.to_string(), share.clone())).collect();
-    let ask = SyncGroup {
+    let request = SyncGroup {
         group: "a group/1".into(),
         generation: joined.generation,
         member: joined.member.to_string(),
@@ -144,7 +144,7 @@ pub async fn sync(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<Byte
         protocol: None,
         assignments,
     };
-    Ok(shard.ask(ask).await?.assignment)
+    Ok(shard.request(request).await?.assignment)
 }
 
 pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64) -> Result<()> {
@@ -155,7 +155,7 @@ pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64)
         leader_epoch: 5,
         metadata: "kept".into(),
     };
-    let ask = CommitOffsets {
+    let request = CommitOffsets {
         group: "a group/1".into(),
         generation: joined.generation,
         member: joined.member.to_string(),
@@ -163,11 +163,11 @@ pub async fn commit(shard: &Rc<Shard<MemBackend>>, joined: &Joined, offset: u64)
         is_native: false,
         offsets: vec![entry],
     };
-    shard.ask(ask).await
+    shard.request(request).await
 }
 
 pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
-    let found = shard.ask(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
+    let found = shard.request(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
     let position = &found.first()?.committed;
     assert_eq!((position.leader_epoch, &*position.metadata), (5, "kept"));
     Some(position.offset.0)
@@ -175,5 +175,5 @@ pub async fn committed(shard: &Rc<Shard<MemBackend>>) -> Option<u64> {
 
 pub async fn heartbeat(shard: &Rc<Shard<MemBackend>>, joined: &Joined) -> Result<()> {
     let (group, member) = ("a group/1".into(), joined.member.to_string());
-    shard.ask(Heartbeat { group, generation: joined.generation, member, instance: None }).await
+    shard.request(Heartbeat { group, generation: joined.generation, member, instance: None }).await
 }

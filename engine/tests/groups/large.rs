@@ -31,7 +31,7 @@ fn everywhere(group: u64, offset: u64) -> CommitOffsets {
 }
 
 async fn check(shard: &Rc<Shard<MemBackend>>, group: u64, offset: u64) {
-    let found = shard.ask(FetchOffsets { group: format!("group {group}"), of: None }).await.unwrap();
+    let found = shard.request(FetchOffsets { group: format!("group {group}"), of: None }).await.unwrap();
     assert_eq!(found.len(), PARTITIONS as usize);
     for (partition, committed) in (0..).zip(found) {
         let offset = offset + u64::from(partition);
@@ -50,12 +50,12 @@ fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and
                 while !first.admits(1 << 20) {
                     first.wait_room().await;
                 }
-                first.ask(everywhere(group, offset)).await.unwrap();
+                first.request(everywhere(group, offset)).await.unwrap();
             }
             offset += 1;
         }
         for group in 0..GROUPS {
-            first.ask(everywhere(group, 77)).await.unwrap();
+            first.request(everywhere(group, 77)).await.unwrap();
         }
     });
     world.crash(1);
@@ -73,7 +73,7 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let [first, _] = start(&backend).await;
         for group in 0..GROUPS {
-            first.ask(everywhere(group, 1)).await.unwrap();
+            first.request(everywhere(group, 1)).await.unwrap();
         }
         let took = |since: Mono| backend.now().since(since);
         let (began, is_done) = (backend.now(), Rc::new(Cell::new(false)));
@@ -92,13 +92,13 @@ fn a_large_checkpoint_keeps_nobody_waiting_and_what_is_committed_meanwhile_is_ke
             let asked = backend.now();
             let mut small = everywhere(offset % GROUPS, offset);
             small.offsets.truncate(1);
-            first.ask(small).await.unwrap();
+            first.request(small).await.unwrap();
             (offset, longest) = (offset + 1, longest.max(took(asked)));
         }
         assert!(offset > 20, "the checkpoint lets others in between: {offset}");
         assert!(longest * 10 < took(began), "{longest:?} of {:?}", took(began));
         for group in 0..GROUPS {
-            first.ask(everywhere(group, 2)).await.unwrap();
+            first.request(everywhere(group, 2)).await.unwrap();
         }
     });
     world.crash(1);
@@ -117,8 +117,8 @@ fn a_commit_that_is_too_large_for_the_log_is_refused_and_harms_nobody() {
         let mut large = everywhere(0, 0);
         large.offsets.truncate(2_000);
         large.offsets.iter_mut().for_each(|entry| entry.metadata = "m".repeat(4_000).into());
-        assert_eq!(first.ask(large).await.unwrap_err().code, Code::LimitReached);
-        first.ask(everywhere(0, 0)).await.unwrap();
+        assert_eq!(first.request(large).await.unwrap_err().code, Code::LimitReached);
+        first.request(everywhere(0, 0)).await.unwrap();
         check(&first, 0, 0).await;
     });
 }
@@ -148,7 +148,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         let [first, second] = start(&backend).await;
         let join = |shard: &Rc<Shard<MemBackend>>| {
             let shard = shard.clone();
-            backend.spawn(async move { shard.ask(reader_of_many_topics("")).await })
+            backend.spawn(async move { shard.request(reader_of_many_topics("")).await })
         };
         let joins: Vec<_> = (0..1_000).map(|number| join([&first, &second][number % 2])).collect();
         let mut joined = Vec::new();
@@ -161,7 +161,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
             // Ten partitions, as many names and numbers.
             let share = Bytes::from(vec![7; 10 * 30]);
             let assignments = one.members.iter().map(|member| (member.member.to_string(), share.clone()));
-            let ask = SyncGroup {
+            let request = SyncGroup {
                 group: "a group/1".into(),
                 generation: one.generation,
                 member: one.member.to_string(),
@@ -170,7 +170,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
                 protocol: None,
                 assignments: assignments.collect(),
             };
-            backend.spawn(async move { shard.ask(ask).await })
+            backend.spawn(async move { shard.request(request).await })
         });
         let syncs: Vec<_> = syncs.collect();
         for sync in syncs {
@@ -187,7 +187,7 @@ fn a_thousand_members_share_ten_thousand_partitions_and_go_on_after_a_crash() {
         for one in &joined {
             heartbeat(&first, one).await.unwrap();
         }
-        let described = first.ask(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
+        let described = first.request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
         let group = described[0].as_ref().unwrap();
         assert_eq!((group.status, group.members.len()), (GroupStatus::Stable, 1_000));
         assert!(group.members.iter().all(|member| member.metadata.len() > 2_000));

@@ -83,7 +83,7 @@ fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
     run(MemMachine::new(formatted(), 3), |backend| async move {
         let [first, second] = start(&backend).await;
         let names = || vec!["a group/1".to_string(), "nobody".into()];
-        let delete = || second.ask(DeleteGroups { groups: names() });
+        let delete = || second.request(DeleteGroups { groups: names() });
         let codes = |answers: Vec<Result<()>>| {
             answers.into_iter().map(|answer| answer.err().map(|e| e.code)).collect::<Vec<_>>()
         };
@@ -95,7 +95,7 @@ fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
             [Some(Code::GroupNotEmpty), Some(Code::UnknownSubscription)]
         );
         let leave = vec![Leave { member: joined.member.to_string(), instance: None }];
-        let left = second.ask(LeaveGroup { group: "a group/1".into(), members: leave }).await.unwrap();
+        let left = second.request(LeaveGroup { group: "a group/1".into(), members: leave }).await.unwrap();
         assert_eq!(left, [Ok(())]);
         let forget = |group: &str, partitions: &[u32]| DeleteOffsets {
             group: group.into(),
@@ -105,16 +105,16 @@ fn a_group_is_deleted_and_its_positions_are_when_nobody_reads() {
                 partitions: partitions.iter().copied().map(PartitionNumber).collect(),
             }],
         };
-        assert_eq!(first.ask(forget("nobody", &[3])).await.unwrap_err().code, Code::UnknownSubscription);
+        assert_eq!(first.request(forget("nobody", &[3])).await.unwrap_err().code, Code::UnknownSubscription);
         for others in [&[][..], &[2, 4]] {
-            assert_eq!(first.ask(forget("a group/1", others)).await.unwrap(), [Ok(())]);
+            assert_eq!(first.request(forget("a group/1", others)).await.unwrap(), [Ok(())]);
             assert_eq!(committed(&first).await, Some(9), "nobody named its partition");
         }
-        assert_eq!(first.ask(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
+        assert_eq!(first.request(forget("a group/1", &[3])).await.unwrap(), [Ok(())]);
         assert_eq!(committed(&first).await, None);
         assert_eq!(codes(delete().await.unwrap()), [None, Some(Code::UnknownSubscription)]);
-        assert_eq!(second.ask(ListGroups).await.unwrap(), []);
+        assert_eq!(second.request(ListGroups).await.unwrap(), []);
         first.close();
-        assert_eq!(first.ask(ListGroups).await.unwrap_err().code, Code::NotReady);
+        assert_eq!(first.request(ListGroups).await.unwrap_err().code, Code::NotReady);
     });
 }

@@ -27,7 +27,7 @@ fn entry(topic: TopicId, offset: u64) -> Entry {
 async fn commit_alone(shard: &Rc<Shard<MemBackend>>, group: &str, is_native: bool) -> Result<()> {
     let (group, member) = (group.into(), String::new());
     let offsets = vec![entry(TopicId(Uuid::from_u128(1)), 9)];
-    shard.ask(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets }).await
+    shard.request(CommitOffsets { group, generation: -1, member, instance: None, is_native, offsets }).await
 }
 
 fn names(shard: &Shard<MemBackend>) -> BTreeSet<String> {
@@ -51,14 +51,14 @@ fn a_group_is_forgotten_long_after_its_last_member_and_never_before() {
             heartbeat(&second, &joined).await.unwrap();
         }
         assert_eq!(committed(&first).await, Some(9), "it has a member");
-        let listed = second.ask(ListGroups).await.unwrap();
+        let listed = second.request(ListGroups).await.unwrap();
         assert_eq!((&*listed[0].group, listed[0].status), ("a group/1", GroupStatus::Stable));
         backend.sleep(Duration::from_secs(150)).await;
-        let described = second.ask(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
+        let described = second.request(DescribeGroups { groups: vec!["a group/1".into()] }).await.unwrap();
         assert_eq!(described[0].as_ref().unwrap().status, GroupStatus::Empty, "its session is over");
         assert_eq!(committed(&first).await, Some(9), "not yet");
         backend.sleep(Duration::from_secs(200)).await;
-        assert_eq!((committed(&first).await, second.ask(ListGroups).await.unwrap()), (None, vec![]));
+        assert_eq!((committed(&first).await, second.request(ListGroups).await.unwrap()), (None, vec![]));
     });
 }
 
@@ -82,7 +82,7 @@ fn consumers_that_never_join_are_forgotten_long_after_their_last_commit_and_nati
         );
         backend.sleep(seconds(150)).await;
         assert_eq!(names(&first), set(&["native"]));
-        let listed = second.ask(ListGroups).await.unwrap();
+        let listed = second.request(ListGroups).await.unwrap();
         assert_eq!(listed.len(), 1);
     });
 }
@@ -134,10 +134,10 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
         let read = first.create_topic("read", 1, -1, []).await.unwrap().id;
         let left = first.create_topic("left", 1, -1, []).await.unwrap().id;
         let quiet = first.create_topic("quiet", 1, -1, []).await.unwrap().id;
-        let mut ask = consumer("");
+        let mut request = consumer("");
         // Version 1, two topics, by Kafka's consumer protocol.
-        ask.protocols[0].metadata = Bytes::from_static(b"\0\x01\0\0\0\x02\0\x04read\0\x05quiet");
-        let Join::Joined(joined) = second.ask(ask).await.unwrap() else { panic!("it has joined") };
+        request.protocols[0].metadata = Bytes::from_static(b"\0\x01\0\0\0\x02\0\x04read\0\x05quiet");
+        let Join::Joined(joined) = second.request(request).await.unwrap() else { panic!("it has joined") };
         sync(&second, &joined).await.unwrap();
         let commit = |topics: Vec<TopicId>| CommitOffsets {
             group: "a group/1".into(),
@@ -147,15 +147,15 @@ fn positions_in_a_topic_that_a_group_reads_no_more_are_forgotten_and_all_others_
             is_native: false,
             offsets: topics.into_iter().map(|topic| entry(topic, 9)).collect(),
         };
-        second.ask(commit(vec![read, left, quiet])).await.unwrap();
+        second.request(commit(vec![read, left, quiet])).await.unwrap();
         for round in 0..40 {
             if round % 5 == 0 {
-                second.ask(commit(vec![read])).await.unwrap();
+                second.request(commit(vec![read])).await.unwrap();
             }
             backend.sleep(seconds(9)).await;
             heartbeat(&second, &joined).await.unwrap();
         }
-        let found = first.ask(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
+        let found = first.request(FetchOffsets { group: "a group/1".into(), of: None }).await.unwrap();
         let found: BTreeSet<TopicId> = found.iter().map(|committed| committed.topic).collect();
         assert_eq!(found, BTreeSet::from([read, quiet]));
     });
@@ -185,8 +185,8 @@ fn an_acked_commit_is_never_forgotten_with_what_was_there_before() {
             ack.await.unwrap();
         }
         assert_eq!(names(&first).len(), GROUPS as usize, "they were used, and their users were told so");
-        assert_eq!(first.ask(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap(), [Ok(())]);
-        let refused = first.ask(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
+        assert_eq!(first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap(), [Ok(())]);
+        let refused = first.request(DeleteGroups { groups: vec!["g0".into()] }).await.unwrap();
         assert_eq!(refused[0].as_ref().unwrap_err().code, Code::UnknownSubscription);
     });
 }

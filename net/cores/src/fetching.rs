@@ -62,8 +62,8 @@ impl<B: IoBackend> Router<B> {
         let reads = wanted.into_iter().map(|(shard, parts)| {
             let parts_count = parts.len();
             let (bytes_max, is_shared) = (bytes_max / count, count > 1);
-            let ask = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
-            (parts_count, self.read(shard, ask))
+            let request = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
+            (parts_count, self.read(shard, request))
         });
         let reads: Vec<_> = reads.collect();
         let mut fetched = Vec::with_capacity(count);
@@ -85,16 +85,16 @@ impl<B: IoBackend> Router<B> {
     ) -> Result<FetchedPart> {
         let FetchBounds { bytes_max, bytes_min, wait, was_refused } = bounds;
         let (ticket, parts, is_shared) = (self.next_ticket(), vec![part], false);
-        let ask = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
-        only(self.ask_at(node, shard, ask).await?)
+        let request = Fetch { ticket, parts, bytes_max, bytes_min, is_shared, wait, was_refused };
+        only(self.call_node(node, shard, request).await?)
     }
 
     fn read(
         self: &Rc<Self>,
         shard: ShardId,
-        ask: Fetch,
+        request: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> {
-        let (ticket, read, this) = (ask.ticket, self.ask(shard, ask), self.clone());
+        let (ticket, read, this) = (request.ticket, self.call(shard, request), self.clone());
         self.backend().spawn(async move {
             let read = read.await;
             // Whoever is done first has what the client waits for, or the time is over.
@@ -108,7 +108,7 @@ impl<B: IoBackend> Router<B> {
         let shared = self.shared_fetches.borrow_mut().remove(&ticket.number);
         let shards = shared.into_iter().flat_map(|shared| shared.shards);
         for shard in shards.filter(|shard| Some(*shard) != done) {
-            drop(self.ask(shard, Hurry(ticket)));
+            drop(self.call(shard, Hurry(ticket)));
         }
     }
 

@@ -37,7 +37,7 @@ impl<B: IoBackend> Router<B> {
         let (mut version, mut known) = (0, BTreeSet::new());
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
             // Who does not answer is not known to lead anything.
-            let said = self.ask_at(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
+            let said = self.call_node(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
             let now = BTreeSet::from_iter(said.partitions);
             let gone = known.difference(&now).map(|&(raft_group, ..)| Leadership {
                 raft_group,

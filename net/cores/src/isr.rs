@@ -76,7 +76,7 @@ impl<B: IoBackend> Router<B> {
             }
             let mut current = Replicas::new();
             for id in (0..view.node(me).map_or(0, |node| node.shards)).map(ShardId) {
-                current.extend(self.ask(id, OutOfSync::Shard).await.unwrap_or_default().replicas);
+                current.extend(self.call(id, OutOfSync::Shard).await.unwrap_or_default().replicas);
             }
             if self.store_isr_report(me, debounce(&self.isr.of(me), &previous, &current)) {
                 self.isr.own_changes.set(self.isr.own_changes.get() + 1);
@@ -91,7 +91,7 @@ impl<B: IoBackend> Router<B> {
         let mut version = 0;
         while !self.is_closed() && shard.view().node(node).is_some() {
             // The report of an unreachable node is dropped: its partitions get other leaders, which report again.
-            let report = self.ask_at(node, CONTROLLER, OutOfSync::Node(version)).await.unwrap_or_default();
+            let report = self.call_node(node, CONTROLLER, OutOfSync::Node(version)).await.unwrap_or_default();
             version = report.version;
             self.store_isr_report(node, report.replicas.into_iter().collect());
             if version == 0 {

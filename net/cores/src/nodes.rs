@@ -7,7 +7,7 @@ use crate::request::{AnyAnswer, AnyRequest, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, closing};
 use bytes::Bytes;
 use flumen_engine::Shard;
-use flumen_engine::groups::{Ask, Question};
+use flumen_engine::groups::{Ask, GroupRequest};
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
 use flumen_io::IoBackend;
 use flumen_io::local::{Either, timeout};
@@ -54,7 +54,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    fn ask(&self, at: Place, request: AnyRequest) -> Taker<Heard> {
+    fn call(&self, at: Place, request: AnyRequest) -> Taker<Heard> {
         let (giver, taker) = oneshot();
         let id = self.waiting.borrow_mut().insert(Waiting { at, kind: request.kind(), giver });
         let sent = request.encode(id as u64).and_then(|parcel| (self.send)(at, parcel));
@@ -113,18 +113,18 @@ impl<B: IoBackend> Router<B> {
     /// # Errors
     /// As [`Router::ask`]. [`Code::NotReady`] when the node cannot be reached, [`Code::Busy`] when too much waits for it, and
     /// [`Code::Timeout`] when it went away meanwhile: then nobody knows whether it was done.
-    pub fn ask_at<R: Request>(
+    pub fn call_node<R: Request>(
         &self,
         node: NodeId,
         shard: ShardId,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
-        let asked = match self.nodes.get().filter(|nodes| nodes.me != node) {
-            Some(nodes) => Either::Right(Asked::There(nodes.ask((node, shard), request.into()))),
-            None => Either::Left(self.ask(shard, request)),
+        let call = match self.nodes.get().filter(|nodes| nodes.me != node) {
+            Some(nodes) => Either::Right(Asked::There(nodes.call((node, shard), request.into()))),
+            None => Either::Left(self.call(shard, request)),
         };
         async move {
-            match asked {
+            match call {
                 Either::Left(here) => here.await,
                 Either::Right(there) => match there.heard().await {
                     Heard::Answer(answer) => answer.map(R::take),
@@ -138,18 +138,18 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// As [`Router::ask_at`]; [`Code::NotReady`] while there is no controller.
-    pub fn ask_controller<R: Request>(
+    pub fn call_controller<R: Request>(
         self: &Rc<Self>,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
-        self.ask_leader(RaftGroupId::METADATA, request)
+        self.call_leader(RaftGroupId::METADATA, request)
     }
 
     /// Waits until a shard of this core knows all changes of the metadata that were made so far, but not for long: they are made,
     /// whatever becomes of this.
     pub async fn catch_up(self: &Rc<Self>, shard: &Shard<B>) {
         if !self.is_alone()
-            && let Ok(version) = self.ask_controller(MetadataVersion).await
+            && let Ok(version) = self.call_controller(MetadataVersion).await
         {
             let until = self.backend().now().plus(CATCH_UP_MOST);
             while shard.view().version() < version && self.backend().now() < until {
@@ -162,47 +162,47 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// As [`Router::ask_controller`].
-    pub fn ask_groups<Q: Question>(
+    pub fn call_coordinator<Q: GroupRequest>(
         self: &Rc<Self>,
-        question: Q,
-    ) -> impl Future<Output = Result<Q::Answer>> + use<Q, B> {
-        let asked = self.ask_leader(RaftGroupId::POSITIONS, question.into());
-        async move { asked.await.map(Q::take) }
+        request: Q,
+    ) -> impl Future<Output = Result<Q::Response>> + use<Q, B> {
+        let call = self.call_leader(RaftGroupId::POSITIONS, request.into());
+        async move { call.await.map(Q::from_response) }
     }
 
-    fn ask_leader<R: Request>(
+    fn call_leader<R: Request>(
         self: &Rc<Self>,
         raft_group: RaftGroupId,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
-        let asked = match self.nodes.get() {
-            Some(nodes) => Either::Right(self.ask_until_led(nodes, raft_group, request.into())),
+        let call = match self.nodes.get() {
+            Some(nodes) => Either::Right(self.call_with_retries(nodes, raft_group, request.into())),
             // Large and rare: it would be a part of every connection.
-            None => Either::Left(Box::pin(self.ask(CONTROLLER, request))),
+            None => Either::Left(Box::pin(self.call(CONTROLLER, request))),
         };
         async move {
-            match asked {
+            match call {
                 Either::Left(alone) => alone.await,
                 Either::Right(led) => led.await.map(R::take),
             }
         }
     }
 
-    fn ask_until_led(
+    fn call_with_retries(
         self: &Rc<Self>,
         nodes: &Nodes,
         raft_group: RaftGroupId,
         request: AnyRequest,
     ) -> Pin<Box<dyn Future<Output = Result<AnyAnswer>>>> {
         // What is asked for one behind the other comes there so.
-        let mut asked = self.try_leader(nodes, raft_group, &request);
+        let mut call = self.try_leader(nodes, raft_group, &request);
         let this = self.clone();
         Box::pin(async move {
             let mut until = this.backend().now().plus(Duration::from_millis(PEER_LEADER_MS_MAX));
             loop {
-                let error = match asked {
+                let error = match call {
                     None => no_leader(),
-                    Some(asked) => match asked.heard().await {
+                    Some(call) => match call.heard().await {
                         Heard::Answer(Err(error)) if is_passing(&error) && may_repeat(&request) => error,
                         Heard::Answer(answer) => return answer,
                         Heard::Lost { error, has_left: true } if !may_repeat(&request) => return Err(error),
@@ -219,7 +219,7 @@ impl<B: IoBackend> Router<B> {
                     return Err(error);
                 };
                 let _ = timeout(this.backend(), left.min(AGAIN), this.leaders().changed()).await;
-                asked = this.try_leader(nodes, raft_group, &request);
+                call = this.try_leader(nodes, raft_group, &request);
             }
         })
     }
@@ -228,8 +228,8 @@ impl<B: IoBackend> Router<B> {
     fn try_leader(&self, nodes: &Nodes, raft_group: RaftGroupId, request: &AnyRequest) -> Option<Asked> {
         let (node, shard) = self.leaders().of(raft_group)?.leader?;
         Some(match node == nodes.me {
-            true => Asked::Here(self.ask_any(shard, request.clone())),
-            false => Asked::There(nodes.ask((node, shard), request.clone())),
+            true => Asked::Here(self.call_any(shard, request.clone())),
+            false => Asked::There(nodes.call((node, shard), request.clone())),
         })
     }
 

@@ -100,11 +100,11 @@ impl<B: IoBackend> Router<B> {
         let ticket = self.next_ticket();
         let request = Acquire { ticket, raft_groups, holder, records_max, bytes_max, wait };
         // A task of its own: it must end in order when nobody waits for it any more.
-        let acquired = self.backend().spawn(self.ask_at(node, shard, request));
+        let acquired = self.backend().spawn(self.call_node(node, shard, request));
         match select2(acquired, gone).await {
             Either::Left(acquired) => Some(acquired),
             Either::Right(()) => {
-                drop(self.backend().spawn(self.ask_at(node, shard, Hurry(ticket))));
+                drop(self.backend().spawn(self.call_node(node, shard, Hurry(ticket))));
                 None
             }
         }

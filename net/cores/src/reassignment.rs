@@ -79,15 +79,15 @@ impl<B: IoBackend> Router<B> {
         scope: Survey,
     ) -> ReplicaReports {
         let places = nodes.flat_map(|node| (0..node.shards).map(|shard| (node.id, ShardId(shard))));
-        let ask = |(node, shard): Place| {
-            let (backend, asked) = (self.backend().clone(), self.ask_at(node, shard, scope));
+        let send = |(node, shard): Place| {
+            let (backend, call) = (self.backend().clone(), self.call_node(node, shard, scope));
             (
                 (node, shard),
-                self.backend().spawn(async move { timeout(&backend, REPORT_TIMEOUT, asked).await }),
+                self.backend().spawn(async move { timeout(&backend, REPORT_TIMEOUT, call).await }),
             )
         };
         let mut reports = ReplicaReports::default();
-        for (place, answer) in places.map(ask).collect::<Vec<_>>() {
+        for (place, answer) in places.map(send).collect::<Vec<_>>() {
             match answer.await {
                 Ok(Ok(replicas)) => replicas
                     .into_iter()

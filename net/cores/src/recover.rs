@@ -37,7 +37,7 @@ impl<B: IoBackend> Router<B> {
             found.retain(|(loss, ..)| loss.group.is_state());
             self.go_on(&control.view(), &found).await?;
             self.give_up(&control.view(), lost).await?;
-            let version = self.ask_controller(MetadataVersion).await?;
+            let version = self.call_controller(MetadataVersion).await?;
             self.backend().sleep(SHUT_OUT_WITHIN).await;
             let view = control.view();
             if view.version() < version {
@@ -92,7 +92,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     async fn commit(self: &Rc<Self>, command: Command) -> Result<()> {
-        self.ask_controller(ChangeMetadata(Box::new(command))).await
+        self.call_controller(ChangeMetadata(Box::new(command))).await
     }
 
     async fn give_up(self: &Rc<Self>, view: &MetadataView, lost: &[NodeId]) -> Result<()> {
@@ -121,7 +121,7 @@ impl<B: IoBackend> Router<B> {
             }
         }
         for ((node, shard), raft_groups) in kept {
-            self.ask_at(node, shard, ForceReconfigure(raft_groups)).await?;
+            self.call_node(node, shard, ForceReconfigure(raft_groups)).await?;
         }
         for some in empty.chunks(PARTITIONS_PER_COMMAND) {
             self.commit(Reshape::BeginAgain(some.to_vec()).into()).await?;

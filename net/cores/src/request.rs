@@ -331,5 +331,5 @@ requests! {
     ChangeMetadata(ChangeMetadata) -> (), by change_metadata;
     MetadataVersion(MetadataVersion) -> u64, by metadata_version;
     // Of the coordinator of consumer groups.
-    Groups(groups::Ask) -> groups::Answer, by ask_groups;
+    Groups(groups::Ask) -> groups::Answer, by coordinator_request;
 }

@@ -31,7 +31,7 @@ pub const CONTROLLER: ShardId = ShardId(0);
 #[derive(Debug)]
 pub enum Message {
     /// A request for a shard of the hearer.
-    Ask {
+    Request {
         /// Names it to whoever asked.
         id: usize,
         /// The shard.
@@ -198,18 +198,18 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// What the shard refuses with, or [`Code::Closed`] when the node ends meanwhile.
-    pub fn ask<R: Request>(
+    pub fn call<R: Request>(
         &self,
         shard: ShardId,
         request: R,
     ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
         let core = self.core_of(shard);
-        let asked = match core == self.core {
+        let call = match core == self.core {
             true => Asked::Here(self.service(shard).map(|service| request.serve(service))),
             false => Asked::There(self.send(core, shard, request.into())),
         };
         async move {
-            match asked {
+            match call {
                 Asked::Here(answer) => answer?.await,
                 Asked::There(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).map(R::take),
             }
@@ -217,7 +217,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// As [`Router::ask`], for requests of any kind.
-    pub(crate) fn ask_any(&self, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyAnswer>> {
+    pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyAnswer>> {
         let core = self.core_of(shard);
         if core != self.core {
             return self.send(core, shard, request);
@@ -233,7 +233,7 @@ impl<B: IoBackend> Router<B> {
     fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyAnswer>> {
         let (giver, taker) = oneshot();
         let id = self.waiting.borrow_mut().insert(Waiting { core, giver });
-        let message = Message::Ask { id, shard, request: Box::new(request) };
+        let message = Message::Request { id, shard, request: Box::new(request) };
         if self.closed.get() || !(self.send)(core, message) {
             drop(self.waiting.borrow_mut().try_remove(id));
         }
@@ -254,7 +254,7 @@ impl<B: IoBackend> Router<B> {
     /// Takes in what another core says.
     pub fn hear(self: &Rc<Self>, core: usize, message: Message) {
         match message {
-            Message::Ask { id, shard, request } => {
+            Message::Request { id, shard, request } => {
                 let this = self.clone();
                 // A core that is gone waits for nothing.
                 let answer = move |answer| {

@@ -85,7 +85,8 @@ impl<B: IoBackend> Router<B> {
             let mut found = AcquireOutcome::default();
             for (shard, raft_groups) in &params.raft_groups {
                 let wait = if params.raft_groups.len() == 1 { wait } else { Duration::ZERO };
-                match self.ask(*shard, self.request_of(params, raft_groups, params.records_max, wait)).await {
+                match self.call(*shard, self.request_of(params, raft_groups, params.records_max, wait)).await
+                {
                     Ok(mut more) => {
                         found.acquired = more.acquired;
                         found.refused.append(&mut more.refused);
@@ -132,15 +133,15 @@ impl<B: IoBackend> Router<B> {
         for (shard, raft_groups) in &params.raft_groups {
             let request = self.request_of(params, raft_groups, 0, wait);
             tickets.push((*shard, request.acquire.ticket));
-            let (asked, answered) = (self.ask(*shard, request), answered.clone());
-            drop(self.backend().spawn(async move { answered.try_push(asked.await.is_ok()) }));
+            let (call, answered) = (self.call(*shard, request), answered.clone());
+            drop(self.backend().spawn(async move { answered.try_push(call.await.is_ok()) }));
         }
         if !tickets.is_empty() {
             answered.pop().await;
         }
         tickets
             .into_iter()
-            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.ask(shard, Hurry(ticket)))));
+            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.call(shard, Hurry(ticket)))));
     }
 
     /// How a share group stands in partitions, wherever they are led.
@@ -150,7 +151,7 @@ impl<B: IoBackend> Router<B> {
         share: &str,
         raft_groups: impl Iterator<Item = RaftGroupId>,
     ) -> BTreeMap<RaftGroupId, Result<Option<QueueStatus>>> {
-        self.ask_leaders(view, raft_groups, |raft_groups| CountShared { share: share.into(), raft_groups })
+        self.call_leaders(view, raft_groups, |raft_groups| CountShared { share: share.into(), raft_groups })
             .await
     }
 
@@ -165,7 +166,7 @@ impl<B: IoBackend> Router<B> {
             share: share.into(),
             starts: raft_groups.into_iter().map(|raft_group| (raft_group, starts[&raft_group])).collect(),
         };
-        self.ask_leaders(view, starts.keys().copied(), request).await
+        self.call_leaders(view, starts.keys().copied(), request).await
     }
 
     /// Has all partitions of topics forget a share group.
@@ -180,7 +181,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Asks each leader once about its partitions. Of those without a replica here it is not known who that is: all are tried.
-    async fn ask_leaders<A, R: Request<Answer = Vec<Result<A>>>>(
+    async fn call_leaders<A, R: Request<Answer = Vec<Result<A>>>>(
         &self,
         view: &MetadataView,
         raft_groups: impl Iterator<Item = RaftGroupId>,
@@ -204,7 +205,7 @@ impl<B: IoBackend> Router<B> {
                 break;
             }
             for ((node, shard), raft_groups) in by_place {
-                match Box::pin(self.ask_at(node, shard, request(raft_groups.clone()))).await {
+                match Box::pin(self.call_node(node, shard, request(raft_groups.clone()))).await {
                     Ok(given) => answers.extend(raft_groups.into_iter().zip(given)),
                     Err(error) => answers
                         .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),

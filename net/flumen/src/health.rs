@@ -19,7 +19,7 @@ pub(crate) struct Problem {
 
 /// The question that a check answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum Check {
     /// Is the cluster healthy?
     Healthy,
     /// May this node restart now? Without an id: the node that is asked.
@@ -47,9 +47,9 @@ impl Verdict {
 }
 
 /// Answers a question through the node at a native address. Blocks until every node has responded or timed out.
-pub(crate) fn check(address: &str, question: Question) -> Result<Verdict> {
+pub(crate) fn check(address: &str, check_kind: Check) -> Result<Verdict> {
     let own = snapshot::poll(address)?;
-    Cluster::gather(&own).unwrap_or_else(|| single_node(own)).verdict(question)
+    Cluster::gather(&own).unwrap_or_else(|| single_node(own)).verdict(check_kind)
 }
 
 /// A single node as a cluster of one.
@@ -70,10 +70,10 @@ fn single_node(shards: Vec<serde_json::Value>) -> Cluster {
 }
 
 impl Cluster {
-    fn verdict(&self, question: Question) -> Result<Verdict> {
-        let node = match question {
-            Question::Healthy => None,
-            Question::Restart(named) => Some(self.member(named)?),
+    fn verdict(&self, check_kind: Check) -> Result<Verdict> {
+        let node = match check_kind {
+            Check::Healthy => None,
+            Check::Restart(named) => Some(self.member(named)?),
         };
         let problems = self.problems();
         let mut warnings = self.warnings();

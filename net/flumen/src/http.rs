@@ -7,7 +7,7 @@ mod metrics;
 mod pulse;
 mod scraper;
 
-use crate::health::{self, Question, Verdict};
+use crate::health::{self, Check, Verdict};
 use bytes::Bytes;
 use flumen_model::{Error, Result};
 use flumen_node::Handle;
@@ -150,7 +150,7 @@ impl HttpState {
                 probe_response(is_ready, &serde_json::json!({ "ready": is_ready, "reasons": reasons }))
             }
             path @ ("/clusterz" | "/restartz") => {
-                let question = if path == "/clusterz" { Question::Healthy } else { Question::Restart(None) };
+                let question = if path == "/clusterz" { Check::Healthy } else { Check::Restart(None) };
                 let verdict = self.check(question).await.unwrap_or_else(Verdict::failed);
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
@@ -162,7 +162,7 @@ impl HttpState {
     }
 
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
-    async fn check(&self, question: Question) -> std::result::Result<Verdict, String> {
+    async fn check(&self, question: Check) -> std::result::Result<Verdict, String> {
         let native = self.native.get().ok_or("the node is starting")?.to_string();
         let turn = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {

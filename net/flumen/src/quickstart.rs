@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::logging;
 use crate::print::{self, Form, progress, units};
 use crate::start::stop_on_signals;
-use crate::verbs::ask::Ask;
+use crate::verbs::node_client::NodeClient;
 use crate::verbs::status;
 use flumen_model::{Result, ShardId};
 use indicatif::ProgressBar;
@@ -166,12 +166,13 @@ fn report(
     published: Published,
     testimonies: Vec<Testimony>,
 ) -> Result<Report> {
-    let mut ask = Ask::connect(&node.address.into())?;
-    let partitions = ask.topic(&topic.name)?.partitions;
-    let states = ask.describe(&partitions)?;
+    let mut node_client = NodeClient::connect(&node.address.into())?;
+    let partitions = node_client.topic(&topic.name)?.partitions;
+    let states = node_client.describe(&partitions)?;
     let records = states.values().map(|state| state.high_watermark.0.saturating_sub(state.log_start.0)).sum();
-    let turns =
-        |shard| status::of_shard(&mut ask, ShardId(shard)).map(|status| status["journal"]["turns"].as_u64());
+    let turns = |shard| {
+        status::of_shard(&mut node_client, ShardId(shard)).map(|status| status["journal"]["turns"].as_u64())
+    };
     let turns = (0..node.shards).map(turns).collect::<Result<Vec<_>>>()?;
     let subscribers: Vec<Subscriber> = testimonies
         .into_iter()

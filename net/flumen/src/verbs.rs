@@ -2,7 +2,6 @@
 //! decides anything about records.
 
 mod admin_operations;
-pub(crate) mod ask;
 mod backup;
 mod bench;
 mod check;
@@ -12,6 +11,7 @@ mod consume;
 pub(crate) mod format;
 mod group;
 pub(crate) mod lines;
+pub(crate) mod node_client;
 mod produce;
 mod queue;
 mod recover;

@@ -57,7 +57,7 @@ impl<B: IoBackend> Connection<B> {
                 return Box::pin(self.$handler(decode(header, body)?, header)).await
             };
         }
-        if is_of_member(header.api) {
+        if is_group_member_api(header.api) {
             // The coordinator of all groups is there.
             self.note_owners([ShardId(0)], body.len());
         }
@@ -131,7 +131,7 @@ impl<B: IoBackend> Connection<B> {
     ///
     /// # Errors
     /// Kafka's code for one that there is not, or not here.
-    fn place(&self, topic: &TopicName, number: i32) -> Coded<(ShardId, RaftGroupId)> {
+    fn locate(&self, topic: &TopicName, number: i32) -> Coded<(ShardId, RaftGroupId)> {
         let view = self.view();
         let topic = view.topic(topic.as_str()).ok_or(codes::UNKNOWN_TOPIC_OR_PARTITION)?;
         let partition = partition(topic, number)?;
@@ -181,32 +181,32 @@ impl<B: IoBackend> Connection<B> {
 
     /// Has questions about partitions answered by their shards, all shards at once: `request` makes one of those that are for
     /// the same shard. The answers come in the order of the questions.
-    async fn ask_owners<Q, A, R>(
+    async fn call_shards<Q, A, R>(
         &self,
-        questions: Vec<(ShardId, Q)>,
+        queries: Vec<(ShardId, Q)>,
         request: fn(Vec<Q>) -> R,
     ) -> Vec<Result<A>>
     where
         R: Request<Answer = Vec<Result<A>>>,
     {
-        let count = questions.len();
+        let count = queries.len();
         let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Q>)> = BTreeMap::new();
-        for (place, (shard, question)) in questions.into_iter().enumerate() {
-            let (places, questions) = by_shard.entry(shard).or_default();
-            places.push(place);
-            questions.push(question);
+        for (index, (shard, query)) in queries.into_iter().enumerate() {
+            let (indexes, queries) = by_shard.entry(shard).or_default();
+            indexes.push(index);
+            queries.push(query);
         }
-        let asked: Vec<_> = by_shard
+        let pending: Vec<_> = by_shard
             .into_iter()
-            .map(|(shard, (places, questions))| (places, self.router().ask(shard, request(questions))))
+            .map(|(shard, (indexes, queries))| (indexes, self.router().call(shard, request(queries))))
             .collect();
         let mut answers: Vec<Option<Result<A>>> = (0..count).map(|_| None).collect();
-        for (places, asked) in asked {
-            match asked.await {
+        for (indexes, pending) in pending {
+            match pending.await {
                 Ok(given) => {
-                    places.into_iter().zip(given).for_each(|(place, one)| answers[place] = Some(one))
+                    indexes.into_iter().zip(given).for_each(|(index, one)| answers[index] = Some(one))
                 }
-                Err(error) => places.into_iter().for_each(|place| answers[place] = Some(Err(error.clone()))),
+                Err(error) => indexes.into_iter().for_each(|index| answers[index] = Some(Err(error.clone()))),
             }
         }
         answers.into_iter().map(|answer| answer.expect("a shard answers every question")).collect()
@@ -214,7 +214,7 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// Whether a member of a consumer group sends this request regularly.
-fn is_of_member(api: Api) -> bool {
+fn is_group_member_api(api: Api) -> bool {
     matches!(
         api,
         Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::ConsumerGroupHeartbeat | Api::OffsetCommit

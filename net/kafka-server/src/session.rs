@@ -49,7 +49,7 @@ pub(crate) struct Session {
 
 #[derive(Debug)]
 struct Part {
-    asked: FetchPartition,
+    requested: FetchPartition,
     /// High watermark and log start as the client knows them, if it does.
     told: Option<(Offset, Offset)>,
     /// Its place in the line: who has waited longest is served first.
@@ -96,14 +96,14 @@ impl Session {
     }
 
     fn change(&mut self, request: &FetchRequest) {
-        for asked in request.topics.iter().filter(|asked| !asked.partitions.is_empty()) {
-            let parts = self.topics.entry(asked.topic.clone()).or_default();
-            for part in &asked.partitions {
+        for requested in request.topics.iter().filter(|requested| !requested.partitions.is_empty()) {
+            let parts = self.topics.entry(requested.topic.clone()).or_default();
+            for part in &requested.partitions {
                 let known = parts.entry(part.number).or_insert_with(|| {
                     self.end += 1;
-                    Part { asked: *part, told: None, place: self.end }
+                    Part { requested: *part, told: None, place: self.end }
                 });
-                known.asked = *part;
+                known.requested = *part;
             }
         }
         for (topic, numbers) in &request.forgotten {
@@ -121,7 +121,7 @@ impl Session {
     pub(crate) fn wanted(&self) -> (Vec<FetchTopic>, Vec<u64>) {
         let topics = self.topics.iter().map(|(topic, parts)| FetchTopic {
             topic: topic.clone(),
-            partitions: parts.values().map(|part| part.asked).collect(),
+            partitions: parts.values().map(|part| part.requested).collect(),
         });
         (topics.collect(), self.topics.values().flat_map(BTreeMap::values).map(|part| part.place).collect())
     }
@@ -130,9 +130,9 @@ impl Session {
     pub(crate) fn tell(&mut self, topics: &[FetchTopic], fetched: &mut [PartAnswer]) {
         let mut found = fetched.iter_mut();
         let mut served = Vec::new();
-        for asked in topics {
-            let mut parts = self.topics.get_mut(&asked.topic);
-            for (part, found) in asked.partitions.iter().zip(&mut found) {
+        for requested in topics {
+            let mut parts = self.topics.get_mut(&requested.topic);
+            for (part, found) in requested.partitions.iter().zip(&mut found) {
                 let Some(known) = parts.as_mut().and_then(|parts| parts.get_mut(&part.number)) else {
                     continue;
                 };
@@ -140,7 +140,7 @@ impl Session {
                 found.is_known = found.records.is_empty() && now.is_some() && now == known.told;
                 known.told = now;
                 if !found.records.is_empty() {
-                    served.push((known.place, &asked.topic, part.number));
+                    served.push((known.place, &requested.topic, part.number));
                 }
             }
         }
@@ -189,9 +189,9 @@ mod tests {
 
     /// What would be read: each with its offset.
     fn wanted(session: &Session) -> Vec<(String, i32, i64)> {
-        let all = session.wanted().0.into_iter().flat_map(|asked| {
-            let TopicRef::Name(name) = asked.topic else { panic!("by name") };
-            asked.partitions.into_iter().map(move |part| (name.clone(), part.number, part.offset))
+        let all = session.wanted().0.into_iter().flat_map(|requested| {
+            let TopicRef::Name(name) = requested.topic else { panic!("by name") };
+            requested.partitions.into_iter().map(move |part| (name.clone(), part.number, part.offset))
         });
         all.collect()
     }
@@ -200,7 +200,7 @@ mod tests {
     fn told(session: &mut Session, answer: impl Fn(i32) -> PartAnswer) -> Vec<i32> {
         let (topics, _) = session.wanted();
         let numbers: Vec<i32> =
-            topics.iter().flat_map(|asked| &asked.partitions).map(|part| part.number).collect();
+            topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number).collect();
         let mut fetched: Vec<PartAnswer> = numbers.iter().map(|number| answer(*number)).collect();
         session.tell(&topics, &mut fetched);
         numbers
@@ -264,7 +264,7 @@ mod tests {
     /// The partitions' numbers in the order in which they are served.
     fn line(session: &Session) -> Vec<i32> {
         let (topics, places) = session.wanted();
-        let numbers = topics.iter().flat_map(|asked| &asked.partitions).map(|part| part.number);
+        let numbers = topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number);
         let mut line: Vec<_> = places.into_iter().zip(numbers).collect();
         line.sort_unstable();
         line.into_iter().map(|(_, number)| number).collect()

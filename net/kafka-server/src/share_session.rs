@@ -39,7 +39,7 @@ pub(crate) struct ShareSession {
     pub(crate) acquired_from: BTreeSet<(ShardId, RaftGroupId)>,
     /// The group as its coordinator told it, and when to ask again.
     pub(crate) group: ShareGroup,
-    pub(crate) ask_at: Mono,
+    pub(crate) refresh_at: Mono,
     /// So long records are lent to it, at least.
     pub(crate) lock_ms: i32,
 }
@@ -112,7 +112,7 @@ impl ShareSession {
             turn: 0,
             acquired_from: BTreeSet::new(),
             group: ShareGroup::default(),
-            ask_at: Mono::default(),
+            refresh_at: Mono::default(),
             lock_ms: 0,
         }
     }

@@ -308,10 +308,10 @@ fn describe_producers(version: i16) -> Vec<u8> {
 }
 
 fn describe_topic_partitions(version: i16) -> Vec<u8> {
-    let asked = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
+    let requested = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
     let cursor = describe_topic_partitions_request::Cursor::default().with_topic_name(topic());
     let request = DescribeTopicPartitionsRequest::default();
-    body(&request.with_topics(vec![asked]).with_cursor(Some(cursor)), version)
+    body(&request.with_topics(vec![requested]).with_cursor(Some(cursor)), version)
 }
 
 /// Two topics, the first with two partitions.

@@ -104,9 +104,9 @@ impl FetchRequest {
 
     /// What an answer for all of its partitions has at most beside records.
     pub fn heads_bytes(&self) -> usize {
-        let topic = |asked: &FetchTopic| {
-            let name = if let TopicRef::Name(name) = &asked.topic { name.len() } else { 0 };
-            name + TOPIC_HEAD_BYTES + asked.partitions.len() * PARTITION_HEAD_BYTES
+        let topic = |requested: &FetchTopic| {
+            let name = if let TopicRef::Name(name) = &requested.topic { name.len() } else { 0 };
+            name + TOPIC_HEAD_BYTES + requested.partitions.len() * PARTITION_HEAD_BYTES
         };
         ANSWER_HEAD_BYTES + self.topics.iter().map(topic).sum::<usize>()
     }
@@ -273,13 +273,13 @@ mod tests {
                 false => TopicRef::Id(TopicId(uuid::Uuid::from_u128(7))),
             };
             let part = FetchPartition { number: 0, leader_epoch: -1, offset: 0, bytes_max: 1 };
-            let asked = FetchTopic { topic: topic.clone(), partitions: vec![part; 200] };
+            let requested = FetchTopic { topic: topic.clone(), partitions: vec![part; 200] };
             let request = FetchRequest {
                 wait_ms: 0,
                 bytes_min: 0,
                 bytes_max: 0,
                 session: InSession::No,
-                topics: vec![asked; 3],
+                topics: vec![requested; 3],
                 forgotten: Vec::new(),
             };
             let served = Fetched { number: 0, error: 0, high_watermark: 9, log_start: 0, leader: None };

@@ -154,7 +154,7 @@ async fn serve<B: IoBackend>(
     }
     if common.config.cluster.is_some() {
         // All shards at once, while their clients are still served.
-        let asked = (0..superblock.shards).map(|shard| backend.spawn(router.ask(ShardId(shard), HandOver)));
+        let asked = (0..superblock.shards).map(|shard| backend.spawn(router.call(ShardId(shard), HandOver)));
         for left in asked.collect::<Vec<_>>() {
             let _ = left.await;
         }

@@ -123,7 +123,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         let member =
             Member { id, directory: who.directory, shards: who.shards, batch_bytes_max: who.batch_bytes_max };
         let join = Reshape::Join(Join { member, peers: address, takes_share: shard.limits().auto_balance });
-        let join = async move { router.ask_controller(ChangeMetadata(Box::new(join.into()))).await };
+        let join = async move { router.call_controller(ChangeMetadata(Box::new(join.into()))).await };
         match who.cluster {
             None => join.await?,
             Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}

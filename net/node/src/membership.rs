@@ -190,7 +190,7 @@ pub(crate) async fn carry_wishes<B: IoBackend>(
 ) {
     let mut told = String::new();
     while let Some(wish) = wishes.pop().await {
-        let Err(error) = router.ask_controller(ChangeMetadata(Box::new(wish.clone()))).await else {
+        let Err(error) = router.call_controller(ChangeMetadata(Box::new(wish.clone()))).await else {
             continue;
         };
         if told != error.message {

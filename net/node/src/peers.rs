@@ -231,7 +231,7 @@ struct Copies<B: IoBackend> {
 impl<B: IoBackend> Copies<B> {
     fn ask<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Answer> {
         match self.router.upgrade() {
-            Some(router) => Box::pin(router.ask_at(node, shard, request)),
+            Some(router) => Box::pin(router.call_node(node, shard, request)),
             None => Box::pin(async { Err(Error::new(Code::Closed, "the node is closing")) }),
         }
     }

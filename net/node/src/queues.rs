@@ -48,7 +48,7 @@ pub(crate) async fn run_queues<B: IoBackend>(
         }
         for ((node, shard), records) in by_place {
             // What cannot be done now is found again.
-            let Ok(starts) = router.ask_at(node, shard, DeleteRecords(records.clone())).await else {
+            let Ok(starts) = router.call_node(node, shard, DeleteRecords(records.clone())).await else {
                 continue;
             };
             for ((raft_group, to), start) in records.into_iter().zip(starts) {

@@ -67,7 +67,7 @@ fn has_asked_long(asking: &mut BTreeMap<NodeId, Asking>, node: NodeId, directory
 async fn give<B: IoBackend>(router: &Rc<Router<B>>, id: NodeId, who: Identity) -> Result<()> {
     let Identity { directory, shards, batch_bytes_max, .. } = who;
     let replace = Command::ReplaceNode(Member { id, directory, shards, batch_bytes_max });
-    router.ask_controller(ChangeMetadata(Box::new(replace))).await?;
+    router.call_controller(ChangeMetadata(Box::new(replace))).await?;
     tracing::warn!(node = id.0, %directory, "everything that the node had is copied to its new directory");
     Ok(())
 }

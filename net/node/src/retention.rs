@@ -117,7 +117,7 @@ impl<B: IoBackend> RetentionTask<B> {
         let request = self.with(|coordinator| coordinator.request());
         let send = |&node: &NodeId| {
             let (backend, response) =
-                (backend.clone(), self.router.ask_at(node, CONTROLLER, request.clone()));
+                (backend.clone(), self.router.call_node(node, CONTROLLER, request.clone()));
             let sent = backend.now();
             let receive = async move {
                 let response = timeout(&backend, RESPONSE_TIMEOUT, response).await.ok()?;

@@ -62,9 +62,14 @@ impl<B: IoBackend> Stalls<B> {
                 peers.connect(backend, &opened.router, &stall.shard);
                 drop(backend.spawn(stall.shard.clone().run_preferred()));
                 let router = opened.router.clone();
-                drop(backend.spawn(
-                    stall.shard.clone().run_members(move || Box::pin(router.ask_controller(MetadataVersion))),
-                ));
+                drop(
+                    backend.spawn(
+                        stall
+                            .shard
+                            .clone()
+                            .run_members(move || Box::pin(router.call_controller(MetadataVersion))),
+                    ),
+                );
                 drop(backend.spawn(stall.shard.clone().run_scrubber()));
             }
             opened.router.open(stall.shard.clone());

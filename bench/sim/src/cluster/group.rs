@@ -5,8 +5,8 @@ use super::line::Progress;
 use super::scene::Scene;
 use super::{TOPIC, site};
 use crate::chance::Chance;
-use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::Promise;
+use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use flumen_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic;
@@ -20,21 +20,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A client looks for the coordinator again after this long.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Whoever commits.
 pub(super) struct Committer {
     scene: Rc<Scene>,
     /// The group's name.
     group: StrBytes,
-    patience: Duration,
+    request_timeout: Duration,
     at: usize,
-    asker: KafkaAsker,
+    rpc: KafkaClient,
     chance: Chance,
     /// Who coordinated when it committed last.
     committed_for: usize,
     /// The last offset that was asked for, and the last that was acked.
-    asked: u64,
+    requested: u64,
     acked: u64,
     /// Those that nobody has answered: they may be carried out late.
     unanswered: BTreeSet<u64>,
@@ -47,12 +47,12 @@ impl Committer {
         let committer = Committer {
             scene: scene.clone(),
             group: StrBytes::from_string(format!("readers-{number}")),
-            patience: scene.plan.patience(number),
+            request_timeout: scene.plan.request_timeout(number),
             at: 0,
-            asker: KafkaAsker::at(&scene.backend, "committer", Dialect::Librdkafka, site::kafka(0)),
+            rpc: KafkaClient::at(&scene.backend, "committer", Dialect::Librdkafka, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
-            asked: 0,
+            requested: 0,
             acked: 0,
             unanswered: BTreeSet::new(),
             progress: progress.clone(),
@@ -85,23 +85,24 @@ impl Committer {
     }
 
     async fn commit(&mut self) -> bool {
-        self.asked += 1;
+        self.requested += 1;
         let part = OffsetCommitRequestPartition::default()
             .with_partition_index(0)
-            .with_committed_offset(self.asked as i64)
+            .with_committed_offset(self.requested as i64)
             .with_committed_metadata(Some(StrBytes::default()));
         let topic = OffsetCommitRequestTopic::default().with_name(site::topic()).with_partitions(vec![part]);
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(self.group.clone()))
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
-        let answer = self.asker.ask(Api::OffsetCommit, &request, self.patience).await;
-        let answer: Option<OffsetCommitResponse> = answer;
-        let code =
-            answer.and_then(|mut answer| answer.topics.pop()?.partitions.pop()).map(|part| part.error_code);
+        let response = self.rpc.request(Api::OffsetCommit, &request, self.request_timeout).await;
+        let response: Option<OffsetCommitResponse> = response;
+        let code = response
+            .and_then(|mut response| response.topics.pop()?.partitions.pop())
+            .map(|part| part.error_code);
         match code {
             Some(codes::NONE) => {
-                (self.acked, self.committed_for) = (self.asked, self.scene.coordinator());
+                (self.acked, self.committed_for) = (self.requested, self.scene.coordinator());
                 self.progress.acked_at.set(self.scene.backend.now().0);
                 self.scene.count("commits acked", 1);
                 return true;
@@ -110,7 +111,7 @@ impl Committer {
             None => {}
         }
         // What is refused may have been proposed by a coordinator that is deposed since.
-        self.unanswered.insert(self.asked);
+        self.unanswered.insert(self.requested);
         self.refused("a commit", code);
         false
     }
@@ -121,18 +122,19 @@ impl Committer {
         if !plan.is_one_by_one && self.chance.one_in(1, if plan.are_restless { 2 } else { 4 }) {
             // Whoever coordinated the group once must know that it does not any more.
             self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
-            self.asker.turn_to(site::kafka(self.at));
+            self.rpc.connect_to(site::kafka(self.at));
         }
         let topic =
             OffsetFetchRequestTopic::default().with_name(site::topic()).with_partition_indexes(vec![0]);
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(self.group.clone()))
             .with_topics(Some(vec![topic]));
-        let answer = self.asker.ask(Api::OffsetFetch, &request, self.patience).await;
-        let answer: Option<OffsetFetchResponse> = answer;
-        let found = answer.map(|mut answer| {
-            let part = answer.topics.pop().and_then(|mut topic| topic.partitions.pop());
-            let code = part.as_ref().map_or(answer.error_code, |part| part.error_code.max(answer.error_code));
+        let response = self.rpc.request(Api::OffsetFetch, &request, self.request_timeout).await;
+        let response: Option<OffsetFetchResponse> = response;
+        let found = response.map(|mut response| {
+            let part = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
+            let code =
+                part.as_ref().map_or(response.error_code, |part| part.error_code.max(response.error_code));
             (code, part.map_or(0, |part| part.committed_offset.max(0) as u64))
         });
         let Some((codes::NONE, offset)) = found else {
@@ -160,9 +162,9 @@ impl Committer {
     }
 
     async fn find_coordinator(&mut self) {
-        self.scene.backend.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(self.group.clone());
-        let told = self.asker.ask(Api::FindCoordinator, &request, self.patience).await;
+        let told = self.rpc.request(Api::FindCoordinator, &request, self.request_timeout).await;
         let told: Option<FindCoordinatorResponse> = told;
         let told = told.filter(|told| told.error_code == codes::NONE);
         let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
@@ -170,7 +172,7 @@ impl Committer {
             told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
         // Every node takes commits, and passes them on.
         named.into_iter().for_each(|node| self.scene.coordinates(node));
-        self.at = self.scene.plan.next_asked(self.at, named);
-        self.asker.turn_to(site::kafka(self.at));
+        self.at = self.scene.plan.next_node(self.at, named);
+        self.rpc.connect_to(site::kafka(self.at));
     }
 }

@@ -2,9 +2,9 @@
 //! is asked.
 
 use super::scene::Scene;
-use super::{ANSWERS_WITHIN, site};
-use crate::face::{Dialect, KafkaAsker};
+use super::{REQUEST_TIMEOUT, site};
 use crate::oracle::PartKey;
+use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::{MetadataRequest, MetadataResponse, TopicName};
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A client looks again after this long.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Somebody new leads after this long at the latest, where anybody does.
 const ELECTS_WITHIN: Duration = Duration::from_secs(5);
@@ -27,8 +27,8 @@ pub(super) async fn next_leader(scene: &Rc<Scene>, before: usize) -> Option<usiz
     let key = scene.key(0);
     let newest = scene.book.terms.borrow().newest(key);
     let herald = |node| {
-        let mut guide = Guide::new(scene, "herald", key).with_patience(HERALD_WAITS);
-        guide.turn_to(node);
+        let mut guide = Guide::new(scene, "herald", key).with_request_timeout(HERALD_WAITS);
+        guide.connect_to(node);
         guide
     };
     let mut heralds: Vec<Guide> = (0..scene.plan.nodes).filter(|node| *node != before).map(herald).collect();
@@ -53,21 +53,21 @@ pub(super) struct Guide {
     key: PartKey,
     topic: TopicName,
     at: usize,
-    asker: KafkaAsker,
-    patience: Duration,
+    rpc: KafkaClient,
+    request_timeout: Duration,
 }
 
 impl Guide {
     pub(super) fn new(scene: &Rc<Scene>, client: &str, key: PartKey) -> Guide {
         let at = key.number as usize % scene.plan.nodes;
-        let asker = KafkaAsker::at(&scene.backend, client, Dialect::Librdkafka, site::kafka(at));
+        let rpc = KafkaClient::at(&scene.backend, client, Dialect::Librdkafka, site::kafka(at));
         let topic = TopicName(StrBytes::from_string(scene.name_of(key)));
-        Guide { scene: scene.clone(), key, topic, at, asker, patience: ANSWERS_WITHIN }
+        Guide { scene: scene.clone(), key, topic, at, rpc, request_timeout: REQUEST_TIMEOUT }
     }
 
     /// Waits so long for an answer.
-    pub(super) fn with_patience(self, patience: Duration) -> Guide {
-        Guide { patience, ..self }
+    pub(super) fn with_request_timeout(self, request_timeout: Duration) -> Guide {
+        Guide { request_timeout, ..self }
     }
 
     /// Of the partition with the same number in a topic that the oracle does not know.
@@ -75,8 +75,8 @@ impl Guide {
         Guide { topic: TopicName(StrBytes::from_static_str(name)), ..self }
     }
 
-    pub(super) fn hang_up(&mut self) {
-        self.asker.hang_up();
+    pub(super) fn disconnect(&mut self) {
+        self.rpc.disconnect();
     }
 
     /// The partition that it is about.
@@ -95,35 +95,35 @@ impl Guide {
     }
 
     /// Asks one node from now on.
-    pub(super) fn turn_to(&mut self, node: usize) {
+    pub(super) fn connect_to(&mut self, node: usize) {
         self.at = node;
-        self.asker.turn_to(site::kafka(node));
+        self.rpc.connect_to(site::kafka(node));
     }
 
-    pub(super) async fn ask<A: Decodable>(&mut self, api: Api, question: &impl Encodable) -> Option<A> {
-        self.asker.ask(api, question, self.patience).await
+    pub(super) async fn request<A: Decodable>(&mut self, api: Api, request: &impl Encodable) -> Option<A> {
+        self.rpc.request(api, request, self.request_timeout).await
     }
 
     /// Asks several times without waiting between.
-    pub(super) async fn burst<Q: Encodable, A: Decodable>(
+    pub(super) async fn pipeline<Q: Encodable, A: Decodable>(
         &mut self,
         api: Api,
-        questions: &[Q],
+        requests: &[Q],
     ) -> Vec<Option<A>> {
-        self.asker.burst(api, questions, self.patience).await
+        self.rpc.pipeline(api, requests, self.request_timeout).await
     }
 
     /// The node that was asked does not lead, or does not answer.
     pub(super) async fn look_elsewhere(&mut self) {
-        self.scene.backend.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(RETRY_BACKOFF).await;
         let named = self.told().await.map(|(node, _)| node);
-        self.turn_to(self.scene.plan.next_asked(self.at, named));
+        self.connect_to(self.scene.plan.next_node(self.at, named));
     }
 
     /// The leader that the node's metadata name, and its term.
     pub(super) async fn told(&mut self) -> Option<(usize, i32)> {
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let told: MetadataResponse = self.ask(Api::Metadata, &request).await?;
+        let told: MetadataResponse = self.request(Api::Metadata, &request).await?;
         let topic = told.topics.iter().find(|topic| topic.name.as_ref() == Some(&self.topic))?;
         let part = topic.partitions.iter().find(|part| part.partition_index == self.key.number as i32)?;
         let broker = told.brokers.iter().find(|broker| broker.node_id == part.leader_id)?;

@@ -91,7 +91,7 @@ impl Line {
         let guide = Guide::new(scene, "producer", scene.key(part));
         let line = Line {
             scene: scene.clone(),
-            guide: guide.with_patience(scene.plan.patience(number)),
+            guide: guide.with_request_timeout(scene.plan.request_timeout(number)),
             back_off_ms: if is_slow { BACK_OFF_MS_MAX } else { 0 },
             part,
             number,
@@ -137,14 +137,14 @@ impl Line {
             self.open.push_back(parcel);
         }
         let sent = depth.min(self.open.len());
-        let questions: Vec<_> =
-            self.open.iter().take(sent).map(|parcel| question(self.part, parcel)).collect();
+        let requests: Vec<_> =
+            self.open.iter().take(sent).map(|parcel| produce_request(self.part, parcel)).collect();
         self.open.iter_mut().take(sent).for_each(|parcel| parcel.tries += 1);
         let names: Vec<i32> = self.open.iter().take(sent).map(|parcel| parcel.sequence).collect();
-        let answers: Vec<Option<ProduceResponse>> = self.guide.burst(Api::Produce, &questions).await;
+        let responses: Vec<Option<ProduceResponse>> = self.guide.pipeline(Api::Produce, &requests).await;
         let mut turn = Turn::Good;
-        for (sequence, answer) in names.into_iter().zip(answers) {
-            let part = answer.and_then(|mut answer| answer.responses.pop()?.partition_responses.pop());
+        for (sequence, response) in names.into_iter().zip(responses) {
+            let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
             let Some(part) = part else {
                 self.refused("no answer");
                 return Turn::Elsewhere;
@@ -238,7 +238,7 @@ impl Line {
             .with_transaction_timeout_ms(60_000)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let told: Option<InitProducerIdResponse> = self.guide.ask(Api::InitProducerId, &request).await;
+        let told: Option<InitProducerIdResponse> = self.guide.request(Api::InitProducerId, &request).await;
         let Some(told) = told else { return false };
         if told.error_code != codes::NONE {
             self.refused(&format!("no producer id of node {}: {}", self.guide.node() + 1, told.error_code));
@@ -249,7 +249,7 @@ impl Line {
     }
 }
 
-fn question(part: u32, parcel: &Parcel) -> ProduceRequest {
+fn produce_request(part: u32, parcel: &Parcel) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(part as i32);
     let data = data.with_records(Some(parcel.batch.clone()));
     let topic = TopicProduceData::default().with_name(site::topic()).with_partition_data(vec![data]);

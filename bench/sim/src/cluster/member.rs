@@ -3,11 +3,11 @@
 
 use super::line::Progress;
 use super::scene::Scene;
-use super::{ANSWERS_WITHIN, TOPIC, site};
+use super::{REQUEST_TIMEOUT, TOPIC, site};
 use crate::chance::Chance;
-use crate::face::{Dialect, KafkaAsker};
 use crate::load::kafka::{consumer, is_stranger, read_assignment, turns_away};
 use crate::oracle::{Credentials, Named};
+use crate::transport::{Dialect, KafkaClient};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -28,9 +28,9 @@ const SESSION: Duration = Duration::from_secs(5);
 const HEARD_BY_NOBODY: Duration = Duration::from_secs(2);
 const REBALANCE: Duration = Duration::from_secs(3);
 /// A join waits for all members, and for those that are gone.
-const JOINS_WITHIN: Duration = Duration::from_secs(12);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 const BEATS_EVERY: Duration = Duration::from_millis(400);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// What a member is in a generation.
 struct Belonging {
@@ -45,7 +45,7 @@ pub(super) struct Member {
     /// The name of a static one.
     instance: Option<String>,
     at: usize,
-    asker: KafkaAsker,
+    rpc: KafkaClient,
     chance: Chance,
     /// The id that the group gave it; empty when it has none.
     id: String,
@@ -65,7 +65,7 @@ impl Member {
             number,
             instance: (number == 1).then(|| "static".to_string()),
             at,
-            asker: KafkaAsker::at(&scene.backend, "member", Dialect::Librdkafka, site::kafka(at)),
+            rpc: KafkaClient::at(&scene.backend, "member", Dialect::Librdkafka, site::kafka(at)),
             chance: Chance::of(scene.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
             belonging: None,
@@ -106,37 +106,37 @@ impl Member {
         self.scene.backend.now().0
     }
 
-    async fn ask<A: Decodable>(
+    async fn request<A: Decodable>(
         &mut self,
         api: Api,
-        question: &impl Encodable,
+        request: &impl Encodable,
         within: Duration,
     ) -> Option<A> {
-        self.asker.ask(api, question, within).await
+        self.rpc.request(api, request, within).await
     }
 
     /// Asks whoever it asked last who coordinates the group.
     async fn find_coordinator(&mut self) {
-        self.scene.backend.sleep(LOOK_AGAIN).await;
+        self.scene.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(GROUP));
         let told: Option<FindCoordinatorResponse> =
-            self.ask(Api::FindCoordinator, &request, ANSWERS_WITHIN).await;
+            self.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
         let told = told.filter(|told| told.error_code == codes::NONE);
         let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
         let named =
             told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
-        self.at = self.scene.plan.next_asked(self.at, named);
-        self.asker.turn_to(site::kafka(self.at));
+        self.at = self.scene.plan.next_node(self.at, named);
+        self.rpc.connect_to(site::kafka(self.at));
     }
 
     async fn join(&mut self) {
         let returning = self.instance.clone().filter(|_| self.id.is_empty());
         self.scene.book.oracle.borrow_mut().groups.stirs(GROUP, returning.as_deref());
-        let joined = self.ask_to_join().await;
+        let joined = self.request_join().await;
         let now = self.now();
         self.scene.whisper(|| {
-            let answer = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
-            format!("member {} asks node {} to join: {answer:?}", self.number, self.at + 1)
+            let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
+            format!("member {} asks node {} to join: {response:?}", self.number, self.at + 1)
         });
         let joined = {
             let mut oracle = self.scene.book.oracle.borrow_mut();
@@ -173,7 +173,7 @@ impl Member {
     }
 
     /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
-    async fn ask_to_join(&mut self) -> Option<JoinGroupResponse> {
+    async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let said =
             ConsumerProtocolSubscription::default().with_topics(vec![StrBytes::from_static_str(TOPIC)]);
         let protocol = JoinGroupRequestProtocol::default()
@@ -187,12 +187,12 @@ impl Member {
             .with_protocol_type(StrBytes::from_static_str("consumer"))
             .with_protocols(vec![protocol])
             .with_member_id(text(&self.id));
-        let answer: JoinGroupResponse = self.ask(Api::JoinGroup, &request, JOINS_WITHIN).await?;
-        if answer.error_code != codes::MEMBER_ID_REQUIRED {
-            return Some(answer);
+        let response: JoinGroupResponse = self.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await?;
+        if response.error_code != codes::MEMBER_ID_REQUIRED {
+            return Some(response);
         }
-        request.member_id = answer.member_id;
-        self.ask(Api::JoinGroup, &request, JOINS_WITHIN).await
+        request.member_id = response.member_id;
+        self.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await
     }
 
     async fn sync(&mut self, joined: &JoinGroupResponse) {
@@ -208,8 +208,8 @@ impl Member {
             .with_member_id(joined.member_id.clone())
             .with_group_instance_id(by.instance.as_deref().map(text))
             .with_assignments(if leads { self.share_out(joined) } else { Vec::new() });
-        let asked_at = self.now();
-        let synced: Option<SyncGroupResponse> = self.ask(Api::SyncGroup, &request, JOINS_WITHIN).await;
+        let requested_at = self.now();
+        let synced: Option<SyncGroupResponse> = self.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
         let code = synced.as_ref().map(|synced| synced.error_code);
         let Some(synced) = synced.filter(|synced| synced.error_code == codes::NONE) else {
             self.scene.count(&format!("assignments refused: {code:?}"), 1);
@@ -228,7 +228,7 @@ impl Member {
         }
         self.scene.whisper(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
         let session = (SESSION - HEARD_BY_NOBODY).as_nanos() as u64;
-        self.scene.book.oracle.borrow_mut().assigned(GROUP, &by, &owned, (asked_at, now), session);
+        self.scene.book.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
         self.belonging = Some(Belonging { by, owned });
         self.beats_at = 0;
     }
@@ -261,21 +261,22 @@ impl Member {
             .with_generation_id(by.generation)
             .with_member_id(text(&by.member))
             .with_group_instance_id(by.instance.as_deref().map(text));
-        let asked_at = self.now();
-        let answer: Option<HeartbeatResponse> = self.ask(Api::Heartbeat, &request, ANSWERS_WITHIN).await;
-        self.take_word(&by, answer.map(|answer| answer.error_code), asked_at).await;
+        let requested_at = self.now();
+        let response: Option<HeartbeatResponse> =
+            self.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
+        self.take_word(&by, response.map(|response| response.error_code), requested_at).await;
         if self.belonging.is_some() {
             self.beats_at = self.scene.backend.now().plus(BEATS_EVERY).0;
         }
     }
 
     /// What a node says to a member of a generation.
-    async fn take_word(&mut self, by: &Credentials, code: Option<i16>, asked_at: u64) {
+    async fn take_word(&mut self, by: &Credentials, code: Option<i16>, requested_at: u64) {
         match code {
             Some(codes::NONE) => {
                 self.progress.acked_at.set(self.now());
                 self.progress.is_settled.set(self.scene.is_over());
-                self.scene.book.oracle.borrow_mut().groups.heard(GROUP, by, asked_at);
+                self.scene.book.oracle.borrow_mut().groups.heard(GROUP, by, requested_at);
             }
             Some(code) if turns_away(code) => {
                 self.scene.count(&format!("members turned away: {code}"), 1);
@@ -318,12 +319,13 @@ impl Member {
         let member = std::mem::take(&mut self.id);
         let request = LeaveGroupRequest::default().with_group_id(group_id()).with_member_id(text(&member));
         self.scene.book.oracle.borrow_mut().groups.stirs(GROUP, None);
-        let answer: Option<LeaveGroupResponse> = self.ask(Api::LeaveGroup, &request, ANSWERS_WITHIN).await;
+        let response: Option<LeaveGroupResponse> =
+            self.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
         self.scene.count("members that left", 1);
         let groups = &mut self.scene.book.oracle.borrow_mut().groups;
         groups.stirred(GROUP, None, None);
         // That it left is durable only with the next generation: the next coordinator may still know it, and drop it later.
-        if answer.is_none_or(|answer| answer.error_code != codes::NONE) {
+        if response.is_none_or(|response| response.error_code != codes::NONE) {
             groups.haunts(GROUP);
         }
     }
@@ -344,13 +346,13 @@ impl Member {
 
     async fn commit(&mut self) {
         let Some(belonging) = self.belonging.take() else { return };
-        let asked_at = self.now();
+        let requested_at = self.now();
         let code = self.commit_as(&belonging).await;
         let by = belonging.by.clone();
         let is_idle = belonging.owned.is_empty();
         self.belonging = Some(belonging);
         if !is_idle {
-            self.take_word(&by, code, asked_at).await;
+            self.take_word(&by, code, requested_at).await;
         }
     }
 
@@ -377,17 +379,17 @@ impl Member {
             .with_member_id(text(&who.by.member))
             .with_group_instance_id(who.by.instance.as_deref().map(text))
             .with_topics(vec![topic]);
-        let asked_at = self.now();
-        let id = self.scene.book.oracle.borrow_mut().groups.commits(GROUP, &offsets, asked_at);
-        let answer: Option<OffsetCommitResponse> =
-            self.ask(Api::OffsetCommit, &request, ANSWERS_WITHIN).await;
-        let parts = answer?.topics.into_iter().flat_map(|topic| topic.partitions);
+        let requested_at = self.now();
+        let id = self.scene.book.oracle.borrow_mut().groups.commits(GROUP, &offsets, requested_at);
+        let response: Option<OffsetCommitResponse> =
+            self.request(Api::OffsetCommit, &request, REQUEST_TIMEOUT).await;
+        let parts = response?.topics.into_iter().flat_map(|topic| topic.partitions);
         let code = parts.map(|part| part.error_code).find(|code| *code != codes::NONE).unwrap_or(codes::NONE);
         let now = self.now();
         self.scene.whisper(|| format!("{:?} commits {offsets:?} on node {}: {code}", who.by, self.at + 1));
         let mut oracle = self.scene.book.oracle.borrow_mut();
         match code {
-            codes::NONE => oracle.committed(GROUP, id, &who.by, asked_at, now),
+            codes::NONE => oracle.committed(GROUP, id, &who.by, requested_at, now),
             code if turns_away(code) => oracle.groups.commit_refused(GROUP, id),
             // A coordinator that was deposed since may have proposed it.
             _ => {}
@@ -399,22 +401,23 @@ impl Member {
     async fn look(&mut self) {
         if !self.scene.plan.is_one_by_one && self.chance.one_in(1, 4) {
             self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
-            self.asker.turn_to(site::kafka(self.at));
+            self.rpc.connect_to(site::kafka(self.at));
         }
         let number = self.chance.below(self.scene.plan.partitions.into()) as u32;
         let topic = OffsetFetchRequestTopic::default()
             .with_name(site::topic())
             .with_partition_indexes(vec![number as i32]);
         let request = OffsetFetchRequest::default().with_group_id(group_id()).with_topics(Some(vec![topic]));
-        let asked_at = self.now();
-        let answer: Option<OffsetFetchResponse> = self.ask(Api::OffsetFetch, &request, ANSWERS_WITHIN).await;
-        let found = answer.and_then(|mut answer| {
-            let part = answer.topics.pop()?.partitions.pop()?;
-            (answer.error_code == codes::NONE && part.error_code == codes::NONE)
+        let requested_at = self.now();
+        let response: Option<OffsetFetchResponse> =
+            self.request(Api::OffsetFetch, &request, REQUEST_TIMEOUT).await;
+        let found = response.and_then(|mut response| {
+            let part = response.topics.pop()?.partitions.pop()?;
+            (response.error_code == codes::NONE && part.error_code == codes::NONE)
                 .then_some(part.committed_offset)
         });
         let Some(found) = found else { return self.find_coordinator().await };
-        let (window, found) = ((asked_at, self.now()), u64::try_from(found).ok());
+        let (window, found) = ((requested_at, self.now()), u64::try_from(found).ok());
         self.scene.count("positions told to members", 1);
         self.scene.book.oracle.borrow_mut().committed_found(GROUP, self.scene.key(number), found, window);
     }

@@ -48,4 +48,4 @@ const HEALS_WITHIN: Duration = Duration::from_secs(30);
 /// While one node is in trouble, clients are served again after so long, their own patience included.
 const SERVES_ON_WITHIN: Duration = Duration::from_secs(7);
 /// How long a client waits for an answer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,10 +4,10 @@
 use super::guide::Guide;
 use super::line::Progress;
 use super::scene::Scene;
-use super::{ANSWERS_WITHIN, site};
+use super::{REQUEST_TIMEOUT, site};
 use crate::chance::Chance;
-use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::{PartKey, ProducerKind, Promise, TopicKey, Wish};
+use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
 use flumen_kafka::messages::create_topics_request::CreatableTopic;
@@ -30,7 +30,7 @@ const PRODUCER: u32 = 900;
 /// Tries to write to a topic that is there.
 const TRIES: usize = 4;
 /// Another node is asked after this long.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// How Kafka numbers a topic among what has settings, and the order to set one.
 const OF_TOPIC: i8 = 2;
 const SET: i8 = 0;
@@ -39,7 +39,7 @@ const SET: i8 = 0;
 pub(super) struct Operator {
     scene: Rc<Scene>,
     at: usize,
-    asker: KafkaAsker,
+    rpc: KafkaClient,
     chance: Chance,
     /// The life of each name that is there now.
     topics: [Option<TopicKey>; NAMES.len()],
@@ -54,7 +54,7 @@ impl Operator {
         let operator = Operator {
             scene: scene.clone(),
             at: 0,
-            asker: KafkaAsker::at(&scene.backend, "operator", Dialect::Java, site::kafka(0)),
+            rpc: KafkaClient::at(&scene.backend, "operator", Dialect::Java, site::kafka(0)),
             chance: Chance::of(scene.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],
@@ -81,7 +81,7 @@ impl Operator {
                 (_, Some(key)) => self.write_records(key).await,
             }
             // An order that was given up may still be on its way, and be carried out late.
-            let was_held_up = self.scene.backend.now().since(began) >= ANSWERS_WITHIN;
+            let was_held_up = self.scene.backend.now().since(began) >= REQUEST_TIMEOUT;
             self.stays[which] |= was_held_up && self.topics[which] != before;
             let wait = self.chance.skewed(10, 400);
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
@@ -110,17 +110,17 @@ impl Operator {
 
     /// Asks one node after the other until one says for certain what is so. Gives the code, and whether that was the first try:
     /// else an earlier one may have done it.
-    async fn insist<A: Decodable>(
+    async fn request_with_retry<A: Decodable>(
         &mut self,
         api: Api,
-        question: &impl Encodable,
+        request: &impl Encodable,
         code_of: impl Fn(A) -> Option<i16>,
     ) -> Option<(i16, bool)> {
         let certain = [codes::NONE, Code::TopicExists.kafka(), Code::UnknownTopic.kafka()];
         let mut is_first = true;
         while !self.scene.book.is_broken() {
-            let answer: Option<A> = self.asker.ask(api, question, 2 * ANSWERS_WITHIN).await;
-            let code = answer.and_then(&code_of);
+            let response: Option<A> = self.rpc.request(api, request, 2 * REQUEST_TIMEOUT).await;
+            let code = response.and_then(&code_of);
             self.scene.whisper(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
             if let Some(code) = code.filter(|code| certain.contains(code)) {
                 self.progress.acked_at.set(self.now());
@@ -129,9 +129,9 @@ impl Operator {
             self.scene.count(&format!("administration refused: {code:?}"), 1);
             *self.progress.refusal.borrow_mut() = format!("node {}: {api:?}: {code:?}", self.at + 1);
             is_first = false;
-            self.scene.backend.sleep(ASK_AGAIN).await;
+            self.scene.backend.sleep(RETRY_BACKOFF).await;
             self.at = (self.at + 1) % self.scene.plan.nodes;
-            self.asker.turn_to(site::kafka(self.at));
+            self.rpc.connect_to(site::kafka(self.at));
         }
         None
     }
@@ -140,17 +140,18 @@ impl Operator {
         let (name, partitions) = (NAMES[which], self.chance.between(1, PARTITIONS_MAX) as u32);
         let partitions = if self.scene.plan.with_first_records { 1 } else { partitions };
         let wish = Wish { partitions, ..Wish::default() };
-        let key = self.scene.book.oracle.borrow_mut().topics.asked(name, wish, self.now());
+        let key = self.scene.book.oracle.borrow_mut().topics.requested(name, wish, self.now());
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
             .with_num_partitions(partitions as i32)
             .with_replication_factor(-1);
         self.mark_sync_point();
         let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-        let code_of = |answer: CreateTopicsResponse| Some(answer.topics.first()?.error_code);
+        let code_of = |response: CreateTopicsResponse| Some(response.topics.first()?.error_code);
         // An earlier try may have made it, and a node may know older metadata: it is there when all say so.
         for tries in 0..self.scene.plan.nodes {
-            let Some((code, is_first)) = self.insist(Api::CreateTopics, &request, code_of).await else {
+            let Some((code, is_first)) = self.request_with_retry(Api::CreateTopics, &request, code_of).await
+            else {
                 return;
             };
             if code == codes::NONE {
@@ -161,9 +162,9 @@ impl Operator {
                     format!("node {} refuses to make topic {name}, which is not there: {code}", self.at + 1);
                 return self.scene.report(Promise::DeletedComesBack, what);
             }
-            self.scene.backend.sleep(ASK_AGAIN).await;
+            self.scene.backend.sleep(RETRY_BACKOFF).await;
             self.at = (self.at + 1) % self.scene.plan.nodes;
-            self.asker.turn_to(site::kafka(self.at));
+            self.rpc.connect_to(site::kafka(self.at));
         }
         self.scene.say(|| format!("there is a topic {name} with {partitions} partitions"));
         self.scene.count("topics made", 1);
@@ -179,12 +180,15 @@ impl Operator {
 
     async fn delete(&mut self, which: usize, key: TopicKey) {
         let name = NAMES[which];
-        self.scene.book.oracle.borrow_mut().topics.delete_asked(key);
+        self.scene.book.oracle.borrow_mut().topics.delete_requested(key);
         let topic = DeleteTopicState::default().with_name(Some(topic_name(name)));
         self.mark_sync_point();
         let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-        let code_of = |answer: DeleteTopicsResponse| Some(answer.responses.first()?.error_code);
-        let Some((code, is_first)) = self.insist(Api::DeleteTopics, &request, code_of).await else { return };
+        let code_of = |response: DeleteTopicsResponse| Some(response.responses.first()?.error_code);
+        let Some((code, is_first)) = self.request_with_retry(Api::DeleteTopics, &request, code_of).await
+        else {
+            return;
+        };
         if code != codes::NONE && is_first {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
             return self.scene.report(Promise::DeletedComesBack, what);
@@ -208,9 +212,10 @@ impl Operator {
             .with_resource_name(StrBytes::from_static_str(name))
             .with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let code_of = |answer: IncrementalAlterConfigsResponse| Some(answer.responses.first()?.error_code);
-        let answer = self.insist(Api::IncrementalAlterConfigs, &request, code_of).await;
-        if let Some((code, _)) = answer.filter(|(code, _)| *code != codes::NONE) {
+        let code_of =
+            |response: IncrementalAlterConfigsResponse| Some(response.responses.first()?.error_code);
+        let response = self.request_with_retry(Api::IncrementalAlterConfigs, &request, code_of).await;
+        if let Some((code, _)) = response.filter(|(code, _)| *code != codes::NONE) {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
             return self.scene.report(Promise::DeletedComesBack, what);
         }
@@ -239,9 +244,9 @@ impl Operator {
             let data = data.with_records(Some(builder.finish()));
             let topic = TopicProduceData::default().with_name(guide.topic()).with_partition_data(vec![data]);
             let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000);
-            let answer = guide.ask(Api::Produce, &request.with_topic_data(vec![topic])).await;
-            let answer: Option<ProduceResponse> = answer;
-            let part = answer.and_then(|mut answer| answer.responses.pop()?.partition_responses.pop());
+            let response = guide.request(Api::Produce, &request.with_topic_data(vec![topic])).await;
+            let response: Option<ProduceResponse> = response;
+            let part = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
             let (now, name) = (self.now(), self.scene.name_of(key));
             let base = part.filter(|part| part.error_code == codes::NONE).map(|part| part.base_offset as u64);
             let oracle = &self.scene.book.oracle;
@@ -265,17 +270,17 @@ impl Operator {
         let key = self.scene.key(self.chance.below(self.scene.plan.partitions.into()) as u32);
         let (start, end) = (self.scene.start_of(key), self.scene.book.oracle.borrow().topics.part(key).end);
         let to = start + self.chance.below(end.saturating_sub(start) / 3 + 1);
-        self.scene.book.oracle.borrow_mut().topics.trim_asked(key, to);
+        self.scene.book.oracle.borrow_mut().topics.trim_requested(key, to);
         let mut guide = Guide::new(&self.scene, "trimmer", key);
-        guide.turn_to(self.chance.below(self.scene.plan.nodes as u64) as usize);
+        guide.connect_to(self.chance.below(self.scene.plan.nodes as u64) as usize);
         for _ in 0..TRIES {
             let part = DeleteRecordsPartition::default()
                 .with_partition_index(key.number as i32)
                 .with_offset(to as i64);
             let topic = DeleteRecordsTopic::default().with_name(guide.topic()).with_partitions(vec![part]);
             let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-            let answer: Option<DeleteRecordsResponse> = guide.ask(Api::DeleteRecords, &request).await;
-            let part = answer.and_then(|mut answer| answer.topics.pop()?.partitions.pop());
+            let response: Option<DeleteRecordsResponse> = guide.request(Api::DeleteRecords, &request).await;
+            let part = response.and_then(|mut response| response.topics.pop()?.partitions.pop());
             let Some(part) = part.filter(|part| part.error_code == codes::NONE) else {
                 guide.look_elsewhere().await;
                 continue;

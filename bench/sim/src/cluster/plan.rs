@@ -4,7 +4,7 @@
 use super::shape::{Change, SHAPES};
 use super::stories::{STORIES, Story};
 use super::trouble::{Kind, Trouble, Whom};
-use super::{ANSWERS_WITHIN, NODES};
+use super::{NODES, REQUEST_TIMEOUT};
 use crate::chance::Chance;
 use crate::oracle::Promise;
 use flumen_io::mem::Aim;
@@ -19,8 +19,8 @@ const QUIET_MS_MAX: u64 = 1_500;
 /// How long a node may be gone, unless the caller says otherwise.
 pub const OUTAGE_MAX: Duration = Duration::from_secs(4);
 /// Some clients ask again soon, and others wait for long.
-const HASTY: Duration = Duration::from_millis(250);
-const PATIENT: Duration = Duration::from_secs(8);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(250);
+const LONG_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A mix of troubles with a name.
 #[derive(Clone, Copy, Debug)]
@@ -223,18 +223,18 @@ impl ClusterPlan {
 
     /// Whom a client asks when the node that it is `at` has named somebody, or nobody. It distrusts one that names itself; but not
     /// where it is judged how soon it is served, since the next node may be the dead one.
-    pub(super) fn next_asked(&self, at: usize, named: Option<usize>) -> usize {
+    pub(super) fn next_node(&self, at: usize, named: Option<usize>) -> usize {
         named.filter(|node| *node != at || self.is_one_by_one).unwrap_or((at + 1) % self.nodes)
     }
 
     /// How long a client waits for an answer. Kafka's wait for 30 s, unless they are told otherwise.
-    pub(super) fn patience(&self, client: u32) -> Duration {
+    pub(super) fn request_timeout(&self, client: u32) -> Duration {
         let drawn = Chance::of(self.seed, 0xca1f + u64::from(client)).below(8);
         match (self.is_one_by_one, self.are_restless) {
-            (true, _) => ANSWERS_WITHIN,
-            (_, true) if client.is_multiple_of(2) => HASTY,
-            (_, true) => PATIENT,
-            _ => [HASTY, PATIENT].get(drawn as usize).copied().unwrap_or(ANSWERS_WITHIN),
+            (true, _) => REQUEST_TIMEOUT,
+            (_, true) if client.is_multiple_of(2) => SHORT_TIMEOUT,
+            (_, true) => LONG_TIMEOUT,
+            _ => [SHORT_TIMEOUT, LONG_TIMEOUT].get(drawn as usize).copied().unwrap_or(REQUEST_TIMEOUT),
         }
     }
 }

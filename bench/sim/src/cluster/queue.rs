@@ -47,15 +47,15 @@ fn guide(scene: &Rc<Scene>, topic: &'static str) -> Guide {
 }
 
 /// Asks one node after the other until one has what is wanted.
-async fn insist<T>(
+async fn request_with_retry<T>(
     scene: &Rc<Scene>,
     topic: &'static str,
     (promise, what): (Promise, &str),
-    mut ask: impl AsyncFnMut(&mut Guide) -> Option<T>,
+    mut attempt: impl AsyncFnMut(&mut Guide) -> Option<T>,
 ) -> Option<T> {
     let (mut guide, until) = (guide(scene, topic), scene.backend.now().plus(HEALS_WITHIN));
     while !scene.book.is_broken() && scene.backend.now() < until {
-        match ask(&mut guide).await {
+        match attempt(&mut guide).await {
             None => guide.look_elsewhere().await,
             found => return found,
         }
@@ -88,10 +88,10 @@ impl Queue {
                 .with_replication_factor(-1);
             let request =
                 CreateTopicsRequest::default().with_topics(vec![topic.with_configs(settings.to_vec())]);
-            let _: CreateTopicsResponse = guide.ask(Api::CreateTopics, &request).await?;
+            let _: CreateTopicsResponse = guide.request(Api::CreateTopics, &request).await?;
             verify::topics(scene, guide.node()).await.ok()?.remove(QUEUE)
         };
-        let id = insist(scene, QUEUE, (Promise::NodeServes, "is not made"), create).await?;
+        let id = request_with_retry(scene, QUEUE, (Promise::NodeServes, "is not made"), create).await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
         let queue = Rc::new(Queue { scene: scene.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
         drop(scene.backend.spawn(queue.clone().feed()));
@@ -124,8 +124,8 @@ impl Queue {
         let data = PartitionProduceData::default().with_records(Some(builder.finish()));
         let topic = TopicProduceData::default().with_name(guide.topic()).with_partition_data(vec![data]);
         let request = ProduceRequest::default().with_acks(-1).with_topic_data(vec![topic]);
-        let mut answer: ProduceResponse = guide.ask(Api::Produce, &request).await?;
-        let part = answer
+        let mut response: ProduceResponse = guide.request(Api::Produce, &request).await?;
+        let part = response
             .responses
             .pop()?
             .partition_responses
@@ -144,19 +144,25 @@ impl Queue {
             self.produce(guide, 1, 1).await?;
             last.redelivers_after_disconnect().await.then_some(())
         };
-        insist(scene, QUEUE, (Promise::Heals, "frees nothing at once that a dead worker had"), hand_on).await;
+        request_with_retry(
+            scene,
+            QUEUE,
+            (Promise::Heals, "frees nothing at once that a dead worker had"),
+            hand_on,
+        )
+        .await;
         let empty = async |guide: &mut Guide| {
             last.accept_all().await;
             (offset_of(guide, EARLIEST).await? == offset_of(guide, LATEST).await?).then_some(())
         };
-        insist(scene, QUEUE, (Promise::EmptyIsEmpty, "does not become empty"), empty).await;
+        request_with_retry(scene, QUEUE, (Promise::EmptyIsEmpty, "does not become empty"), empty).await;
         if !scene.until(HEALS_WITHIN, || self.stored().is_empty()).await {
             scene
                 .report(Promise::EmptyIsEmpty, format!("{QUEUE} is empty, and {}", self.stored().join(", ")));
         }
         let read = async |guide: &mut Guide| dead_letters(scene, guide).await;
         if let Some(dead_letters) =
-            insist(scene, DEAD_LETTERS, (Promise::Heals, "cannot be read"), read).await
+            request_with_retry(scene, DEAD_LETTERS, (Promise::Heals, "cannot be read"), read).await
         {
             scene.count("queue: dead letters", dead_letters.len() as u64);
             self.judge(self.acquisitions.borrow().emptied(&dead_letters));
@@ -182,10 +188,10 @@ async fn dead_letters(scene: &Rc<Scene>, guide: &mut Guide) -> Option<BTreeSet<u
         let wanted =
             FetchPartition::default().with_fetch_offset(next as i64).with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default().with_topic(guide.topic()).with_partitions(vec![wanted]);
-        let mut answer: FetchResponse =
-            guide.ask(Api::Fetch, &FetchRequest::default().with_topics(vec![topic])).await?;
+        let mut response: FetchResponse =
+            guide.request(Api::Fetch, &FetchRequest::default().with_topics(vec![topic])).await?;
         let batches =
-            answer.responses.pop()?.partitions.pop()?.records.filter(|batches| !batches.is_empty())?;
+            response.responses.pop()?.partitions.pop()?.records.filter(|batches| !batches.is_empty())?;
         for batch in Batches::new(&batches) {
             for record in records::open(&batch, &mut scratch, 1 << 20).ok()? {
                 let header = record.ok()?.headers.find(|header| header.key == b"__dlq.errors.offset")?;

@@ -33,7 +33,7 @@ pub(super) async fn follow(scene: Rc<Scene>, part: u32) {
     while !scene.is_over() {
         if chance.one_in(1, if scene.plan.are_restless { 2 } else { 10 }) {
             // Metadata may be old: whoever is asked must know whether it leads.
-            guide.turn_to(chance.below(scene.plan.nodes as u64) as usize);
+            guide.connect_to(chance.below(scene.plan.nodes as u64) as usize);
         }
         // What an operator deletes is passed by.
         next = next.max(scene.start_of(guide.key()));
@@ -91,24 +91,24 @@ pub(super) async fn fetch(
         .with_min_bytes(1)
         .with_max_bytes(1 << 20)
         .with_topics(vec![topic]);
-    let answer: Option<FetchResponse> = guide.ask(Api::Fetch, &request).await;
-    let answer: PartitionData = answer?.responses.pop()?.partitions.pop()?;
+    let response: Option<FetchResponse> = guide.request(Api::Fetch, &request).await;
+    let response: PartitionData = response?.responses.pop()?.partitions.pop()?;
     let node = guide.node();
-    match answer.error_code {
+    match response.error_code {
         codes::NONE => {
-            judge_end(scene, key, node, "a fetch", known, answer.high_watermark as u64);
+            judge_end(scene, key, node, "a fetch", known, response.high_watermark as u64);
             Some(take(
                 scene,
                 key,
                 node,
                 next,
-                answer.high_watermark as u64,
-                &answer.records.unwrap_or_default(),
+                response.high_watermark as u64,
+                &response.records.unwrap_or_default(),
             ))
         }
         code => {
             scene.count(&format!("fetches refused: {code}"), 1);
-            let trimmed = scene.book.oracle.borrow().topics.part(key).trim_asked;
+            let trimmed = scene.book.oracle.borrow().topics.part(key).trim_requested;
             if code == Code::OffsetOutOfRange.kafka() && next >= trimmed {
                 let (node, words) = (node + 1, scene.words(key));
                 let what = format!(
@@ -164,7 +164,7 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
     let mut guide = Guide::new(&scene, "watcher", key);
     let mut chance = Chance::of(scene.plan.seed, 0x3000 + u64::from(part));
     while !scene.is_over() {
-        guide.turn_to(chance.below(scene.plan.nodes as u64) as usize);
+        guide.connect_to(chance.below(scene.plan.nodes as u64) as usize);
         if chance.one_in(1, 3) {
             let known = scene.start_of(key);
             if let Some(start) = offset_of(&mut guide, EARLIEST).await {
@@ -201,7 +201,7 @@ pub(super) async fn offset_of(guide: &mut Guide, time: i64) -> Option<u64> {
     let wanted = ListOffsetsPartition::default().with_partition_index(number).with_timestamp(time);
     let topic = ListOffsetsTopic::default().with_name(guide.topic()).with_partitions(vec![wanted]);
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    let answer: Option<ListOffsetsResponse> = guide.ask(Api::ListOffsets, &request).await;
-    let answer = answer?.topics.pop()?.partitions.pop()?;
-    (answer.error_code == codes::NONE).then_some(answer.offset as u64)
+    let response: Option<ListOffsetsResponse> = guide.request(Api::ListOffsets, &request).await;
+    let response = response?.topics.pop()?.partitions.pop()?;
+    (response.error_code == codes::NONE).then_some(response.offset as u64)
 }

@@ -266,7 +266,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
                 }
                 Err(why) => refusal = why,
             }
-            guide.turn_to((guide.node() + 1) % scene.plan.nodes);
+            guide.connect_to((guide.node() + 1) % scene.plan.nodes);
         }
         scene.backend.sleep(Duration::from_millis(50)).await;
     }
@@ -284,10 +284,10 @@ async fn create(scene: &Scene, guide: &mut Guide) -> Result<(), String> {
         .with_replication_factor(-1)
         .with_configs(vec![replicas_min]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5_000);
-    let answer: Option<CreateTopicsResponse> = guide.ask(Api::CreateTopics, &request).await;
-    let answer = answer.and_then(|mut answer| answer.topics.pop()).ok_or("no answer")?;
-    let is_there = [codes::NONE, Code::TopicExists.kafka()].contains(&answer.error_code);
-    let why = || format!("node {}: {} {:?}", guide.node() + 1, answer.error_code, answer.error_message);
+    let response: Option<CreateTopicsResponse> = guide.request(Api::CreateTopics, &request).await;
+    let response = response.and_then(|mut response| response.topics.pop()).ok_or("no answer")?;
+    let is_there = [codes::NONE, Code::TopicExists.kafka()].contains(&response.error_code);
+    let why = || format!("node {}: {} {:?}", guide.node() + 1, response.error_code, response.error_message);
     if is_there { Ok(()) } else { Err(why()) }
 }
 
@@ -338,7 +338,7 @@ fn wanted(oracle: &Oracle) -> Vec<Wanted> {
     keys.map(|(topic, key)| Wanted {
         topic,
         number: key.number,
-        trim_asked: oracle.topics.part(key).trim_asked,
+        trim_requested: oracle.topics.part(key).trim_requested,
     })
     .collect()
 }

@@ -4,7 +4,7 @@
 
 use super::REPLICAS;
 use super::site::{self, Seen};
-use crate::face::{Answer, Asker};
+use crate::transport::{NativeClient, Response};
 use flumen_engine::metadata::{Command, CreateTopic, FEATURE_REASSIGNMENTS, Init, Member, Metadata};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster};
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TOPIC_PARTITIONS: usize = 2_000;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After so long without a change, all groups rest that can.
 const QUIESCES_AFTER: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Lets so many nodes with so many partitions live, and tells each figure when it is known.
 ///
@@ -37,18 +37,22 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
     let script = move |backend: MemBackend| async move {
         let (seen, mut handles): (Vec<_>, Vec<_>) = machines.iter().enumerate().map(start).unzip();
         assert!(
-            shared.until(PATIENCE, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
+            shared.until(TIMEOUT, || seen.iter().all(|seen| seen.ready.get().is_some())).await,
             "the nodes do not join"
         );
         backend.sleep(QUIESCES_AFTER).await;
         tell(format!("{nodes} nodes have joined"));
-        let mut asker = Asker::at(&backend, "scale", site::native(0));
+        let mut rpc = NativeClient::at(&backend, "scale", site::native(0));
         for (name, partitions) in topics(partitions) {
-            match asker
-                .insist(ShardId(0), &CreateTopicRequest { name, partitions, settings: Vec::new() }, PATIENCE)
+            match rpc
+                .request_with_retry(
+                    ShardId(0),
+                    &CreateTopicRequest { name, partitions, settings: Vec::new() },
+                    TIMEOUT,
+                )
                 .await
             {
-                Answer::Refused(error) if error.code != Code::TopicExists => return tell(error.message),
+                Response::Refused(error) if error.code != Code::TopicExists => return tell(error.message),
                 _ => {}
             }
         }
@@ -84,7 +88,7 @@ fn topics(partitions: usize) -> impl Iterator<Item = (String, u32)> {
 /// The partitions that the nodes lead, and the heartbeats that they have sent.
 async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
     handles.iter().for_each(|handle| handle.want_reports());
-    backend.sleep(LOOK_EVERY).await;
+    backend.sleep(POLL_INTERVAL).await;
     let standings = handles.iter().filter_map(|handle| handle.take_report(0)?.shards.pop()?.status);
     standings.fold((0, 0), |(leads, heartbeats), one| (leads + one.leads, heartbeats + one.heartbeats))
 }
@@ -92,7 +96,7 @@ async fn look(backend: &MemBackend, handles: &[Arc<Handle>]) -> (usize, u64) {
 async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: usize) -> Duration {
     let began = backend.now();
     while look(backend, handles).await.0 < partitions {
-        assert!(backend.now().since(began) < PATIENCE, "some partitions get no leader");
+        assert!(backend.now().since(began) < TIMEOUT, "some partitions get no leader");
     }
     backend.now().since(began)
 }
@@ -101,7 +105,7 @@ async fn count_heartbeats(backend: &MemBackend, handles: &[Arc<Handle>], when: &
     backend.sleep(QUIESCES_AFTER).await;
     let (_, before) = look(backend, handles).await;
     tell("counting for a second".to_owned());
-    backend.sleep(Duration::from_secs(1) - LOOK_EVERY).await;
+    backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
     let sent = look(backend, handles).await.1 - before;
     tell(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
 }

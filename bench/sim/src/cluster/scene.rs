@@ -104,7 +104,7 @@ impl Scene {
         book: Rc<Book>,
     ) -> Scene {
         let wish = Wish { partitions: plan.partitions, ..Wish::default() };
-        let topic = book.oracle.borrow_mut().topics.asked(TOPIC, wish, backend.now().0);
+        let topic = book.oracle.borrow_mut().topics.requested(TOPIC, wish, backend.now().0);
         let began_at = backend.now().0;
         Scene {
             replicated_since: Cell::new((plan.first_nodes() >= REPLICAS).then_some(0)),
@@ -265,10 +265,10 @@ impl Scene {
 
     /// Waits; false when a promise was broken meanwhile.
     pub(super) async fn wait(&self, time: Duration) -> bool {
-        const LOOK_EVERY: Duration = Duration::from_millis(20);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
         let until = self.backend.now().plus(time);
         while self.backend.now() < until && !self.book.is_broken() {
-            self.backend.sleep(LOOK_EVERY.min(until.since(self.backend.now()))).await;
+            self.backend.sleep(POLL_INTERVAL.min(until.since(self.backend.now()))).await;
         }
         !self.book.is_broken()
     }

@@ -7,8 +7,8 @@ use super::stories::story;
 use super::trouble::{Kind, Trouble, Whom};
 use super::{REPLICAS, TOPIC, site};
 use crate::chance::Chance;
-use crate::face::{Answer, Asker};
 use crate::oracle::Promise;
+use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::{NodeId, ShardId};
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Whatever is ordered is done after so long, the troubles' time included.
 const DONE_WITHIN: Duration = Duration::from_secs(100);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What may happen meanwhile.
 const KINDS: [Kind; 17] = [
@@ -243,8 +243,8 @@ impl Architect {
         let is_whole = |places: &[(NodeId, ShardId)]| {
             places.len() == REPLICAS && places.iter().all(|(node, _)| Some(*node) != without)
         };
-        let asked = ReplicasRequest { topic: TOPIC.to_owned() };
-        self.until(&asked, |said| {
+        let requested = ReplicasRequest { topic: TOPIC.to_owned() };
+        self.until(&requested, |said| {
             said.partitions.iter().all(|one| one.before.is_empty() && is_whole(&one.wanted))
         })
         .await
@@ -265,15 +265,15 @@ impl Architect {
         let (scene, mut last) = (self.scene.clone(), String::new());
         let until = scene.backend.now().plus(DONE_WITHIN);
         while scene.backend.now() < until {
-            match Asker::at(&scene.backend, "architect", site::native(self.any_site()))
-                .ask(ShardId(0), request)
+            match NativeClient::at(&scene.backend, "architect", site::native(self.any_site()))
+                .request(ShardId(0), request)
                 .await
             {
-                Answer::Got(reply) if is_good(&reply) => return Some(reply),
-                Answer::Lost => {}
+                Response::Ok(reply) if is_good(&reply) => return Some(reply),
+                Response::Lost => {}
                 other => last = format!("{other:?}"),
             }
-            scene.wait(LOOK_EVERY).await.then_some(())?;
+            scene.wait(POLL_INTERVAL).await.then_some(())?;
         }
         scene.report(
             Promise::Heals,

@@ -172,9 +172,9 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
 /// The topics that a node knows, by name; or what is wrong with them.
 pub(super) async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<String, TopicId>, String> {
     let mut guide = Guide::new(scene, "lister", scene.key(0));
-    guide.turn_to(node);
+    guide.connect_to(node);
     let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-    let told: Option<MetadataResponse> = guide.ask(Api::Metadata, &request).await;
+    let told: Option<MetadataResponse> = guide.request(Api::Metadata, &request).await;
     let told = told.ok_or("does not answer")?;
     let named =
         told.topics.into_iter().filter_map(|topic| Some((topic.name?.to_string(), TopicId(topic.topic_id))));
@@ -203,7 +203,7 @@ pub(super) async fn all_is_there(scene: &Rc<Scene>) {
     for key in keys {
         let until = scene.backend.now().plus(HEALS_WITHIN);
         let mut guide = Guide::new(scene, "verifier", key);
-        guide.turn_to(scene.leader());
+        guide.connect_to(scene.leader());
         while !read_whole(scene, &mut guide).await && !scene.book.is_broken() {
             if scene.backend.now() >= until {
                 let words = scene.words(key);

@@ -5,10 +5,10 @@
 use super::producer::one_record;
 use super::{Place, is_quiet, places, some_place};
 use crate::chance::Chance;
-use crate::face::{Answer, Asker};
 use crate::oracle::{PartKey, ProducerKind, Promise, Sent};
 use crate::payload::{RecordId, value};
 use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
@@ -58,8 +58,8 @@ impl ByHand {
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> ByHandAtWork {
         let chance = Chance::of(shared.lock().plan.seed, (life << 8) + u64::from(self.number));
-        let asker = Asker::new(backend, "by-hand");
-        ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), asker, chance }
+        let rpc = NativeClient::new(backend, "by-hand");
+        ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, chance }
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -80,7 +80,7 @@ pub(crate) struct ByHandAtWork {
     own: ByHand,
     backend: MemBackend,
     shared: Shared,
-    asker: Asker,
+    rpc: NativeClient,
     chance: Chance,
 }
 
@@ -123,9 +123,9 @@ impl ByHandAtWork {
         });
         line.open = Some(next.clone());
         self.own.keep(place.key, line.clone());
-        let answer = self.asker.produce(place.shard, place.raft_group, next.batch.clone()).await;
-        match answer {
-            Answer::Got(reply) => {
+        let response = self.rpc.produce(place.shard, place.raft_group, next.batch.clone()).await;
+        match response {
+            Response::Ok(reply) => {
                 let offset = reply.base_offset.0;
                 let now = self.backend.now().0;
                 self.shared.lock().oracle.acked(next.id, &place.topic, place.key.number, Some(offset), now);
@@ -135,25 +135,25 @@ impl ByHandAtWork {
                 self.own.keep(place.key, Line { next_sequence, open: None, acked, over: false });
                 true
             }
-            Answer::Refused(error) if error.code == Code::OutOfOrderSequence => {
+            Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
                 let (key, sequence) = (place.key, line.next_sequence);
                 let what = format!("{key} refuses sequence {sequence}, all before it are acked: {error}");
                 self.shared.report(Promise::OnceOnly, what);
                 false
             }
-            Answer::Refused(_) | Answer::Lost => false,
+            Response::Refused(_) | Response::Lost => false,
         }
     }
 
     /// Sends the newest acked record once more: it has its offset.
     async fn repeat(&mut self, place: &Place) {
         let Some((acked, offset)) = self.own.line(place.key).acked else { return };
-        let again = match self.asker.produce(place.shard, place.raft_group, acked.batch).await {
-            Answer::Got(reply) => {
+        let again = match self.rpc.produce(place.shard, place.raft_group, acked.batch).await {
+            Response::Ok(reply) => {
                 Some(reply.base_offset.0).filter(|again| *again != offset).map(|again| again.to_string())
             }
-            Answer::Refused(error) if error.code == Code::OutOfOrderSequence => Some(error.to_string()),
-            Answer::Refused(_) | Answer::Lost => return,
+            Response::Refused(error) if error.code == Code::OutOfOrderSequence => Some(error.to_string()),
+            Response::Refused(_) | Response::Lost => return,
         };
         self.shared.count("records repeated by hand", 1);
         if let Some(again) = again {
@@ -173,15 +173,15 @@ impl ByHandAtWork {
         let sequence = line.next_sequence + 1;
         let id = one_record(&self.shared, self.backend.now().0, place);
         let batch = self.batch(id, identity, sequence);
-        match self.asker.produce(place.shard, place.raft_group, batch).await {
-            Answer::Got(_) => {
+        match self.rpc.produce(place.shard, place.raft_group, batch).await {
+            Response::Ok(_) => {
                 let what =
                     format!("{} takes sequence {sequence}, and the one before it is missing", place.key);
                 self.shared.report(Promise::Order, what);
             }
-            Answer::Refused(_) => self.shared.count("gaps refused", 1),
+            Response::Refused(_) => self.shared.count("gaps refused", 1),
             // It may come late, when the gap is filled.
-            Answer::Lost => {
+            Response::Lost => {
                 line.over = true;
                 self.own.keep(place.key, line);
             }
@@ -194,7 +194,7 @@ impl ByHandAtWork {
         if known.is_some() {
             return known;
         }
-        let reply = self.asker.ask(ShardId(0), &InitProducerRequest {}).await.got()?;
+        let reply = self.rpc.request(ShardId(0), &InitProducerRequest {}).await.ok()?;
         let identity = Some((reply.producer_id, reply.producer_epoch));
         self.own.lock().identity = identity;
         identity

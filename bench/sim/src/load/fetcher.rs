@@ -3,10 +3,10 @@
 
 use super::{Place, some_place};
 use crate::chance::Chance;
-use crate::face::{Answer, Asker};
 use crate::oracle::Promise;
 use crate::payload::{Reading, open};
 use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Offset, ShardId, UnixMillis};
@@ -20,7 +20,7 @@ const BY_HAND: &str = "by-hand";
 pub(crate) struct Fetcher {
     backend: MemBackend,
     shared: Shared,
-    asker: Asker,
+    rpc: NativeClient,
     chance: Chance,
 }
 
@@ -30,7 +30,7 @@ impl Fetcher {
         Fetcher {
             backend: backend.clone(),
             shared: shared.clone(),
-            asker: Asker::new(backend, "fetcher"),
+            rpc: NativeClient::new(backend, "fetcher"),
             chance,
         }
     }
@@ -61,8 +61,8 @@ impl Fetcher {
         let bytes_min = u32::from(wait_ms > 0);
         let request =
             FetchRequest { group: place.raft_group, offset: Offset(offset), bytes_max, wait_ms, bytes_min };
-        match self.asker.ask(place.shard, &request).await {
-            Answer::Got(reply) => {
+        match self.rpc.request(place.shard, &request).await {
+            Response::Ok(reply) => {
                 let reading = open(&reply.batches);
                 let now = self.backend.now().0;
                 let mut sim = self.shared.lock();
@@ -74,11 +74,11 @@ impl Fetcher {
                 });
                 Some(reading)
             }
-            Answer::Refused(error) => {
+            Response::Refused(error) => {
                 self.shared.count(&format!("fetches refused: {:?}", error.code), 1);
                 None
             }
-            Answer::Lost => None,
+            Response::Lost => None,
         }
     }
 
@@ -90,7 +90,7 @@ impl Fetcher {
             let to = self.chance.below(sim.oracle.topics.part(place.key).end + 1);
             // Whoever sets it by hand may set it anywhere.
             sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
-            sim.oracle.subscriptions.asked(BY_HAND, place.key, to);
+            sim.oracle.subscriptions.requested(BY_HAND, place.key, to);
             to
         };
         let position = Position {
@@ -100,7 +100,7 @@ impl Fetcher {
             metadata: String::new(),
         };
         let request = CommitPositionsRequest { subscription: BY_HAND.into(), positions: vec![position] };
-        if self.asker.ask(ShardId(0), &request).await.got().is_some() {
+        if self.rpc.request(ShardId(0), &request).await.ok().is_some() {
             self.shared.count("positions set by hand", 1);
             self.shared.lock().oracle.subscriptions.acked(BY_HAND, place.key, to);
         }
@@ -112,7 +112,7 @@ impl Fetcher {
         let time = self.backend.wall_ms() - self.chance.skewed(1, 60_000) as i64;
         let before = self.shared.lock().oracle.topics.part(place.key).end;
         let request = ListOffsetsRequest { group: place.raft_group, of: OffsetOf::Time(UnixMillis(time)) };
-        let Answer::Got(reply) = self.asker.ask(place.shard, &request).await else { return };
+        let Response::Ok(reply) = self.rpc.request(place.shard, &request).await else { return };
         self.shared.count("lookups by time", 1);
         // What is not there was looked for in everything that was committed when it was asked.
         let offset = reply.offset.map_or(before, |offset| offset.0);

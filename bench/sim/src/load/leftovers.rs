@@ -1,10 +1,10 @@
 //! Looks at the node's directory itself: what a deleted topic had on disk must go, whoever was killed while it went. Reads
 //! names alone, never what is in files.
 
-use crate::face::{Answer, Asker};
 use crate::oracle::{HEALS_WITHIN, Promise};
 use crate::run::DATA;
 use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::ShardId;
@@ -15,9 +15,11 @@ use std::time::Duration;
 
 /// Waits until no shard has files of topics that are gone.
 pub async fn are_deleted(backend: &MemBackend, shared: &Shared) {
-    let mut asker = Asker::new(backend, "sweeper");
+    let mut rpc = NativeClient::new(backend, "sweeper");
     let request = MetadataRequest { topics: Vec::new() };
-    let Answer::Got(reply) = asker.insist(ShardId(0), &request, HEALS_WITHIN).await else { return };
+    let Response::Ok(reply) = rpc.request_with_retry(ShardId(0), &request, HEALS_WITHIN).await else {
+        return;
+    };
     let live: BTreeSet<String> = reply.topics.iter().map(|topic| topic.id.to_string()).collect();
     let shards = shared.lock().plan.shards;
     let until = backend.now().plus(HEALS_WITHIN);

@@ -3,9 +3,9 @@
 
 use super::{some_place, verify};
 use crate::chance::Chance;
-use crate::face::{Answer, Asker};
 use crate::oracle::{Life, Memory, Promise, TopicKey, Wish};
 use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::{Code, Error, Kind, Offset, ShardId};
@@ -22,7 +22,7 @@ const TOPICS_MIN: usize = 2;
 pub(crate) struct Operator {
     backend: MemBackend,
     shared: Shared,
-    asker: Asker,
+    rpc: NativeClient,
     chance: Chance,
 }
 
@@ -48,7 +48,7 @@ impl Operator {
         Operator {
             backend: backend.clone(),
             shared: shared.clone(),
-            asker: Asker::new(backend, "operator"),
+            rpc: NativeClient::new(backend, "operator"),
             chance,
         }
     }
@@ -76,7 +76,7 @@ impl Operator {
         let polls = self.chance.skewed(1, 500);
         let soon = self.chance.one_in(1, 12);
         let mut sim = self.shared.lock();
-        if sim.dies_asked && !sim.doomed && soon {
+        if sim.killed_during_request && !sim.doomed && soon {
             sim.doomed = true;
             sim.stats.count("nodes killed while they were asked", 1);
             self.backend.kill_after(polls);
@@ -105,18 +105,18 @@ impl Operator {
         if wish.append_time {
             settings.push(("message.timestamp.type", "LogAppendTime"));
         }
-        let key = self.shared.lock().oracle.topics.asked(&name, wish, self.backend.now().0);
+        let key = self.shared.lock().oracle.topics.requested(&name, wish, self.backend.now().0);
         let request = CreateTopicRequest {
             name: name.clone(),
             partitions: wish.partitions,
             settings: pairs(&settings),
         };
         self.doom();
-        let answer = self.asker.ask(ShardId(0), &request).await;
-        self.say(|| format!("topic {name} is asked for with {wish:?}: {answer:?}"));
-        match answer {
-            Answer::Got(_) => self.shared.count("topics made", 1),
-            Answer::Refused(error) if is_certain(&error) => {
+        let response = self.rpc.request(ShardId(0), &request).await;
+        self.say(|| format!("topic {name} is asked for with {wish:?}: {response:?}"));
+        match response {
+            Response::Ok(_) => self.shared.count("topics made", 1),
+            Response::Refused(error) if is_certain(&error) => {
                 self.shared.count(&format!("topics refused: {:?}", error.code), 1);
                 self.shared.lock().oracle.topics.refused(key, self.backend.now().0);
                 if error.code == Code::TopicExists {
@@ -124,7 +124,7 @@ impl Operator {
                     self.shared.report(Promise::DeletedComesBack, what);
                 }
             }
-            Answer::Refused(_) | Answer::Lost => {}
+            Response::Refused(_) | Response::Lost => {}
         }
         self.list().await;
     }
@@ -153,25 +153,25 @@ impl Operator {
 
     async fn delete_run(&mut self, key: TopicKey, name: String) {
         let before = self.shared.lock().oracle.topics.run(key).life;
-        self.shared.lock().oracle.topics.delete_asked(key);
+        self.shared.lock().oracle.topics.delete_requested(key);
         self.doom();
-        let answer = self.asker.ask(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
-        self.say(|| format!("topic {name} is deleted: {answer:?}"));
+        let response = self.rpc.request(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
+        self.say(|| format!("topic {name} is deleted: {response:?}"));
         let now = self.backend.now().0;
-        match answer {
-            Answer::Got(_) => {
+        match response {
+            Response::Ok(_) => {
                 self.shared.count("topics deleted", 1);
                 self.shared.lock().oracle.topics.deleted(key, now);
                 self.list().await;
             }
-            Answer::Refused(error) if error.code == Code::UnknownTopic => {
+            Response::Refused(error) if error.code == Code::UnknownTopic => {
                 if before == Life::Live {
                     let what = format!("topic {name} is gone, and nobody deleted it");
                     self.shared.report(Promise::DeletedComesBack, what);
                 }
                 self.shared.lock().oracle.topics.deleted(key, now);
             }
-            Answer::Refused(_) | Answer::Lost => {}
+            Response::Refused(_) | Response::Lost => {}
         }
     }
 
@@ -191,9 +191,9 @@ impl Operator {
             }
         }
         let request = AlterTopicRequest { name: place.topic.clone(), settings: pairs(&[change]) };
-        let answer = self.asker.ask(ShardId(0), &request).await;
-        self.say(|| format!("topic {} gets {change:?}: {answer:?}", place.topic));
-        if answer.got().is_some() {
+        let response = self.rpc.request(ShardId(0), &request).await;
+        self.say(|| format!("topic {} gets {change:?}: {response:?}", place.topic));
+        if response.ok().is_some() {
             self.shared.count("topics altered", 1);
         }
     }
@@ -204,14 +204,14 @@ impl Operator {
             let mut sim = self.shared.lock();
             let part = sim.oracle.topics.part(place.key);
             let to = self.chance.between(part.log_start, part.end.max(part.log_start));
-            sim.oracle.topics.trim_asked(place.key, to);
+            sim.oracle.topics.trim_requested(place.key, to);
             to
         };
         let request = TrimRequest { group: place.raft_group, before_offset: Offset(to) };
         self.doom();
-        let answer = self.asker.ask(place.shard, &request).await;
-        self.say(|| format!("{} is trimmed to {to}: {answer:?}", place.key));
-        if let Answer::Got(reply) = answer {
+        let response = self.rpc.request(place.shard, &request).await;
+        self.say(|| format!("{} is trimmed to {to}: {response:?}", place.key));
+        if let Response::Ok(reply) = response {
             self.shared.count("trims", 1);
             if reply.log_start.0 < to {
                 let what = format!("{} starts at {} after a trim to {to}", place.key, reply.log_start);
@@ -225,7 +225,7 @@ impl Operator {
         match self.chance.below(3) {
             0 => self.list().await,
             1 => self.look_at_memory().await,
-            _ => drop(self.asker.ask(ShardId(0), &ListSubscriptionsRequest {}).await),
+            _ => drop(self.rpc.request(ShardId(0), &ListSubscriptionsRequest {}).await),
         }
     }
 
@@ -234,7 +234,7 @@ impl Operator {
             let plan = &self.shared.lock().plan;
             (ShardId(self.chance.below(u64::from(plan.shards)) as u16), plan.limits())
         };
-        let Answer::Got(status) = self.asker.ask(shard, &StatusRequest {}).await else { return };
+        let Response::Ok(status) = self.rpc.request(shard, &StatusRequest {}).await else { return };
         let Some(cached_bytes) = number(&status.json, "cached_bytes") else { return };
         // What the journal has and the segments have not stays in memory, however slow the disk is.
         let beside = limits.in_flight_bytes_per_shard_max as u64 + limits.journal_bytes;
@@ -245,12 +245,12 @@ impl Operator {
     }
 
     async fn list(&mut self) {
-        verify::topics(&mut self.asker, &self.shared, self.backend.now().0, false).await;
+        verify::topics(&mut self.rpc, &self.shared, self.backend.now().0, false).await;
     }
 
     async fn verify_one(&mut self) {
         let Some(place) = some_place(&self.shared, &mut self.chance) else { return };
-        verify::partition(&mut self.asker, &self.backend, &self.shared, &place, false).await;
+        verify::partition(&mut self.rpc, &self.backend, &self.shared, &place, false).await;
     }
 
     fn say(&self, what: impl FnOnce() -> String) {

@@ -3,11 +3,11 @@
 
 use super::{is_quiet, settings};
 use crate::chance::Chance;
-use crate::face::{Driver, Held};
 use crate::oracle::{ProducerKind, Sent};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::{Client, Plan};
 use crate::sim::{Shared, Sim};
+use crate::transport::{Driver, Held};
 use flumen_client::core::producer::{Done, ProducerEngine, RecordRef};
 use flumen_client::{ProducerSettings, RecordMetadata};
 use flumen_io::IoBackend;
@@ -96,7 +96,7 @@ impl ProducerAtWork {
                     let wait = self.chance.skewed(1, 3_000);
                     self.backend.sleep(Duration::from_millis(wait)).await;
                 }
-                _ => self.burst(),
+                _ => self.send_burst(),
             }
             self.take_fates();
             let wait = self.chance.skewed(1, 40);
@@ -122,7 +122,7 @@ impl ProducerAtWork {
         self.driver.stop();
     }
 
-    fn burst(&mut self) {
+    fn send_burst(&mut self) {
         if !self.driver.act(|engine, _| engine.has_room()) {
             return self.shared.count("client waits for room", 1);
         }

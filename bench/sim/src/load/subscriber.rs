@@ -3,11 +3,11 @@
 
 use super::settings;
 use crate::chance::Chance;
-use crate::face::{Driver, Held};
 use crate::oracle::{PartKey, Promise, ReaderId};
 use crate::payload::id_of;
 use crate::plan::{Client, Plan};
 use crate::sim::Shared;
+use crate::transport::{Driver, Held};
 use flumen_client::core::CallId;
 use flumen_client::core::subscriber::{Read, SubscriberEngine};
 use flumen_client::{OutOfRange, Record, Start, SubscriberSettings};
@@ -253,8 +253,8 @@ impl SubscriberAtWork {
         let begun = self.driver.act(|engine, now| {
             let positions = engine.positions();
             let call = engine.commit(now).expect("it has a name")?;
-            let at = Asking { shared, own, reader, now: backend.now().0 };
-            Some((call, at.ask(&topics, &positions)))
+            let at = CommitRecorder { shared, own, reader, now: backend.now().0 };
+            Some((call, at.record(&topics, &positions)))
         });
         if begun.is_some() {
             self.shared.count("commits begun", 1);
@@ -265,13 +265,15 @@ impl SubscriberAtWork {
     fn take_commit(&mut self) {
         let ended = self.driver.act(|engine, _| engine.next_committed());
         let Some((call, result)) = ended else { return };
-        let Some((_, asked)) = self.state().commit.take_if(|(own, _)| *own == call) else { return };
+        let Some((_, requested)) = self.state().commit.take_if(|(own, _)| *own == call) else { return };
         let mut sim = self.shared.lock();
         match result {
             Ok(()) => {
                 sim.stats.count("commits acked", 1);
                 let name = self.own.name.as_deref().expect("it has a name");
-                asked.iter().for_each(|(key, offset)| sim.oracle.subscriptions.acked(name, *key, *offset));
+                requested
+                    .iter()
+                    .for_each(|(key, offset)| sim.oracle.subscriptions.acked(name, *key, *offset));
             }
             Err(error) => sim.stats.count(&format!("commits failed: {:?}", error.code), 1),
         }
@@ -298,39 +300,39 @@ impl SubscriberAtWork {
 }
 
 /// Somebody who asks for positions to be kept.
-struct Asking<'a> {
+struct CommitRecorder<'a> {
     shared: &'a Shared,
     own: &'a Subscriber,
     reader: ReaderId,
     now: u64,
 }
 
-impl Asking<'_> {
+impl CommitRecorder<'_> {
     /// Tells the oracle what a commit asks for, and returns what is known for certain to be asked.
-    fn ask(
+    fn record(
         &self,
         topics: &BTreeSet<String>,
         positions: &[(Arc<str>, PartitionNumber, Offset)],
     ) -> Vec<(PartKey, u64)> {
         let name = self.own.name.as_deref().expect("it has a name");
         let mut sim = self.shared.lock();
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for topic in topics {
             for number in 0..sim.oracle.topics.partitions_max(topic) {
                 let keys = sim.oracle.reader_candidates(self.reader, topic, number, self.now);
                 let at = positions.iter().find(|one| *one.0 == **topic && one.1.0 == number);
                 match (keys.as_slice(), at) {
                     ([key], Some((_, _, offset))) => {
-                        sim.oracle.subscriptions.asked(name, *key, offset.0);
-                        asked.push((*key, offset.0));
+                        sim.oracle.subscriptions.requested(name, *key, offset.0);
+                        requested.push((*key, offset.0));
                     }
                     // The core is looking for its place, or the name has had several lives since it began.
                     (keys, _) => {
-                        keys.iter().for_each(|key| sim.oracle.subscriptions.asked_somewhere(name, *key));
+                        keys.iter().for_each(|key| sim.oracle.subscriptions.requested_unknown(name, *key));
                     }
                 }
             }
         }
-        asked
+        requested
     }
 }

@@ -2,11 +2,11 @@
 //! again where a fault came between; where nothing answers, nothing is judged, and the caller is told.
 
 use super::{Place, fetcher::reports_corruption, places};
-use crate::face::{Answer, Asker};
 use crate::oracle::{Health, Known, Listed, Promise, Whole};
 use crate::payload::{Reading, open};
 use crate::scenario::Fault;
 use crate::sim::Shared;
+use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use flumen_model::batch::{BatchBuilder, Compression};
@@ -22,54 +22,56 @@ const TRIES: usize = 5;
 
 /// What kept something from being verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unanswered {
+pub struct Unverified {
     /// In words.
     pub why: String,
     /// The node says that it is damaged.
     pub is_corrupt: bool,
 }
 
-impl Unanswered {
-    fn new(why: String) -> Unanswered {
-        Unanswered { why, is_corrupt: false }
+impl Unverified {
+    fn new(why: String) -> Unverified {
+        Unverified { why, is_corrupt: false }
     }
 }
 
-fn unanswered<T>(what: &str, answer: &Answer<T>) -> Unanswered {
-    match answer {
-        Answer::Refused(error) => Unanswered {
+fn unanswered<T>(what: &str, response: &Response<T>) -> Unverified {
+    match response {
+        Response::Refused(error) => Unverified {
             why: format!("{what}: {:?} {error}", error.code),
             is_corrupt: reports_corruption(error.code),
         },
-        _ => Unanswered::new(format!("{what}: no answer within {WITHIN:?}")),
+        _ => Unverified::new(format!("{what}: no answer within {WITHIN:?}")),
     }
 }
 
 /// Everything. `settled`: nothing that was asked before can be under way.
-pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) -> Result<(), Unanswered> {
-    let mut asker = Asker::new(backend, "verifier");
-    if !topics(&mut asker, shared, backend.now().0, settled).await {
-        return Err(Unanswered::new("the topics are not listed".to_string()));
+pub async fn everything(backend: &MemBackend, shared: &Shared, settled: bool) -> Result<(), Unverified> {
+    let mut rpc = NativeClient::new(backend, "verifier");
+    if !topics(&mut rpc, shared, backend.now().0, settled).await {
+        return Err(Unverified::new("the topics are not listed".to_string()));
     }
     let mut first = None;
     for place in places(shared) {
         if shared.lock().oracle.violation().is_some() {
             return Ok(());
         }
-        let unanswered = partition(&mut asker, backend, shared, &place, true).await;
+        let unanswered = partition(&mut rpc, backend, shared, &place, true).await;
         first = first.or(unanswered);
     }
     if let Some(unanswered) = first {
         return Err(unanswered);
     }
-    subscription_offsets(&mut asker, shared).await?;
-    committed(&mut asker, backend, shared).await
+    subscription_offsets(&mut rpc, shared).await?;
+    committed(&mut rpc, backend, shared).await
 }
 
 /// All topics. False when there was no answer.
-pub(super) async fn topics(asker: &mut Asker, shared: &Shared, now: u64, settled: bool) -> bool {
+pub(super) async fn topics(rpc: &mut NativeClient, shared: &Shared, now: u64, settled: bool) -> bool {
     let request = MetadataRequest { topics: Vec::new() };
-    let Answer::Got(reply) = asker.insist(ShardId(0), &request, WITHIN).await else { return false };
+    let Response::Ok(reply) = rpc.request_with_retry(ShardId(0), &request, WITHIN).await else {
+        return false;
+    };
     let listed = |topic: TopicMetadata| Listed {
         name: topic.name,
         raft_groups: topic.partitions.iter().map(|one| (one.group.0, one.shard.0)).collect(),
@@ -81,15 +83,15 @@ pub(super) async fn topics(asker: &mut Asker, shared: &Shared, now: u64, settled
 
 /// One partition from end to end. Tells what kept it from being read.
 pub(super) async fn partition(
-    asker: &mut Asker,
+    rpc: &mut NativeClient,
     backend: &MemBackend,
     shared: &Shared,
     place: &Place,
     quiet: bool,
-) -> Option<Unanswered> {
+) -> Option<Unverified> {
     for _ in 0..TRIES {
         let known = shared.lock().oracle.topics.part(place.key).known(quiet);
-        match read_whole(asker, backend, shared, place, known).await {
+        match read_whole(rpc, backend, shared, place, known).await {
             Ok(Some(whole)) => {
                 shared.count("partitions verified", 1);
                 shared.say(backend.now().0, || {
@@ -104,7 +106,7 @@ pub(super) async fn partition(
             Err(unanswered) => return Some(unanswered),
         }
     }
-    Some(Unanswered::new(format!("the log start of {} moved {TRIES} times while it was read", place.key)))
+    Some(Unverified::new(format!("the log start of {} moved {TRIES} times while it was read", place.key)))
 }
 
 /// Damage that nothing did is a loss under another name.
@@ -119,20 +121,20 @@ fn check_corruption_has_cause(shared: &Shared, place: &Place, whole: &Whole) {
 }
 
 async fn read_whole(
-    asker: &mut Asker,
+    rpc: &mut NativeClient,
     backend: &MemBackend,
     shared: &Shared,
     place: &Place,
     known: Known,
-) -> Result<Option<Whole>, Unanswered> {
+) -> Result<Option<Whole>, Unverified> {
     let request = DescribeRequest { groups: vec![place.raft_group] };
-    let answer = asker.insist(place.shard, &request, WITHIN).await;
-    let described = match answer {
-        Answer::Got(reply) => reply.groups[0].clone(),
+    let response = rpc.request_with_retry(place.shard, &request, WITHIN).await;
+    let described = match response {
+        Response::Ok(reply) => reply.groups[0].clone(),
         other => return Err(unanswered("a partition is not described", &other)),
     };
     if let Some(code) = described.error {
-        return Err(Unanswered::new(format!("{} is not described: {code:?}", place.key)));
+        return Err(Unverified::new(format!("{} is not described: {code:?}", place.key)));
     }
     let health = match described.state {
         GroupState::Damaged => Health::Corrupt(format!("from {:?} on", described.damaged_from)),
@@ -150,20 +152,20 @@ async fn read_whole(
             wait_ms: 0,
             bytes_min: 0,
         };
-        match asker.insist(place.shard, &fetch, WITHIN).await {
-            Answer::Got(reply) if reply.batches.is_empty() => break,
-            Answer::Got(reply) => {
+        match rpc.request_with_retry(place.shard, &fetch, WITHIN).await {
+            Response::Ok(reply) if reply.batches.is_empty() => break,
+            Response::Ok(reply) => {
                 bytes += reply.batches.len() as u64;
                 add(backend, shared, place, &mut whole, &reply);
             }
-            Answer::Refused(error) if error.code == Code::OffsetOutOfRange && moved(&whole) => {
+            Response::Refused(error) if error.code == Code::OffsetOutOfRange && moved(&whole) => {
                 return Ok(None);
             }
-            Answer::Refused(error) if reports_corruption(error.code) => {
+            Response::Refused(error) if reports_corruption(error.code) => {
                 whole.health = Health::Corrupt(error.to_string());
                 break;
             }
-            Answer::Refused(error) if is_final(&error) => {
+            Response::Refused(error) if is_final(&error) => {
                 whole.health = Health::Unreadable(format!("{:?} {error}", error.code));
                 break;
             }
@@ -200,30 +202,30 @@ fn add(backend: &MemBackend, shared: &Shared, place: &Place, whole: &mut Whole, 
 }
 
 /// What a subscription keeps, by group.
-async fn kept(asker: &mut Asker, subscription: &str) -> Result<Vec<(u64, u64)>, Unanswered> {
+async fn kept(rpc: &mut NativeClient, subscription: &str) -> Result<Vec<(u64, u64)>, Unverified> {
     let request = FetchPositionsRequest { subscription: subscription.to_string() };
-    match asker.insist(ShardId(0), &request, WITHIN).await {
-        Answer::Got(reply) => Ok(reply.positions.iter().map(|one| (one.group.0, one.offset.0)).collect()),
-        Answer::Refused(error) if error.code == Code::UnknownSubscription => Ok(Vec::new()),
+    match rpc.request_with_retry(ShardId(0), &request, WITHIN).await {
+        Response::Ok(reply) => Ok(reply.positions.iter().map(|one| (one.group.0, one.offset.0)).collect()),
+        Response::Refused(error) if error.code == Code::UnknownSubscription => Ok(Vec::new()),
         other => Err(unanswered("positions are not told", &other)),
     }
 }
 
 /// Kafka's groups are subscriptions too: whatever face asks, they stand where their members committed.
-async fn committed(asker: &mut Asker, backend: &MemBackend, shared: &Shared) -> Result<(), Unanswered> {
+async fn committed(rpc: &mut NativeClient, backend: &MemBackend, shared: &Shared) -> Result<(), Unverified> {
     let names = shared.lock().oracle.groups.names();
     for name in names {
-        let asked_at = backend.now().0;
-        let found = kept(asker, &name).await?.into_iter().collect();
-        shared.lock().oracle.all_committed_found(&name, &found, (asked_at, backend.now().0));
+        let requested_at = backend.now().0;
+        let found = kept(rpc, &name).await?.into_iter().collect();
+        shared.lock().oracle.all_committed_found(&name, &found, (requested_at, backend.now().0));
     }
     Ok(())
 }
 
-async fn subscription_offsets(asker: &mut Asker, shared: &Shared) -> Result<(), Unanswered> {
+async fn subscription_offsets(rpc: &mut NativeClient, shared: &Shared) -> Result<(), Unverified> {
     let names = shared.lock().oracle.subscriptions.names();
     for name in names {
-        let found = kept(asker, &name).await?;
+        let found = kept(rpc, &name).await?;
         let mut sim = shared.lock();
         let strict = !sim.plan.has_late_requests();
         sim.oracle.subscription_offsets_found(&name, &found, strict);
@@ -233,7 +235,7 @@ async fn subscription_offsets(asker: &mut Asker, shared: &Shared) -> Result<(), 
 
 /// Asks every partition that is not damaged to take a record.
 pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
-    let mut asker = Asker::new(backend, "healer");
+    let mut rpc = NativeClient::new(backend, "healer");
     let until = backend.now().plus(crate::oracle::HEALS_WITHIN);
     for place in places(shared) {
         if shared.lock().oracle.topics.part(place.key).corrupt {
@@ -241,37 +243,42 @@ pub async fn takes_records(backend: &MemBackend, shared: &Shared) {
         }
         let mut refused = Some("no answer".to_string());
         while refused.is_some() && backend.now() < until {
-            refused = take_one(&mut asker, backend, shared, &place).await;
+            refused = take_one(&mut rpc, backend, shared, &place).await;
             if refused.is_some() {
                 backend.sleep(Duration::from_millis(100)).await;
             }
         }
         if refused.is_some() && shared.lock().plan.has_corruption() {
             // Somebody may have met the damage only now.
-            partition(&mut asker, backend, shared, &place, false).await;
+            partition(&mut rpc, backend, shared, &place, false).await;
             if shared.lock().oracle.topics.part(place.key).corrupt {
                 continue;
             }
         }
-        shared.lock().oracle.asked_to_take(place.key, refused);
+        shared.lock().oracle.final_produce_result(place.key, refused);
     }
 }
 
-async fn take_one(asker: &mut Asker, backend: &MemBackend, shared: &Shared, place: &Place) -> Option<String> {
+async fn take_one(
+    rpc: &mut NativeClient,
+    backend: &MemBackend,
+    shared: &Shared,
+    place: &Place,
+) -> Option<String> {
     let id = super::producer::one_record(shared, backend.now().0, place);
     let mut builder = BatchBuilder::new(1 << 16, Compression::None).expect("no codec is asked for");
     let value = crate::payload::value(id, 100);
     let appended = builder.append(UnixMillis(backend.wall_ms()), None, Some(&value), &[]);
     appended.expect("a small record fits");
-    match asker.produce(place.shard, place.raft_group, builder.finish()).await {
-        Answer::Got(reply) => {
+    match rpc.produce(place.shard, place.raft_group, builder.finish()).await {
+        Response::Ok(reply) => {
             let (now, offset) = (backend.now().0, reply.base_offset.0);
             let mut sim = shared.lock();
             sim.stats.count("partitions that took a record at the end", 1);
             sim.oracle.acked(id, &place.topic, place.key.number, Some(offset), now);
             None
         }
-        Answer::Refused(error) => Some(format!("{:?} {error}", error.code)),
-        Answer::Lost => Some("no answer".to_string()),
+        Response::Refused(error) => Some(format!("{:?} {error}", error.code)),
+        Response::Lost => Some("no answer".to_string()),
     }
 }

@@ -93,6 +93,6 @@ pub(super) fn stranger(sent: &Sent, key: PartKey, run: &TopicRun) -> Option<Stri
     if let Some(home) = sent.home.filter(|home| *home != key) {
         return Some(format!("{id} is a record of {home}"));
     }
-    let over = sent.settled_at.filter(|at| *at < run.asked_at);
+    let over = sent.settled_at.filter(|at| *at < run.requested_at);
     over.map(|_| format!("the fate of {id} was told before this topic was made"))
 }

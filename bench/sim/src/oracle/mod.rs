@@ -313,7 +313,7 @@ impl Oracle {
     }
 
     /// A partition that is not damaged was asked to take a record after all faults had ended.
-    pub fn asked_to_take(&mut self, key: PartKey, refused: Option<String>) {
+    pub fn final_produce_result(&mut self, key: PartKey, refused: Option<String>) {
         healing::judge(key, refused, &mut self.findings);
     }
 }

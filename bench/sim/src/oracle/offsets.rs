@@ -38,7 +38,7 @@ pub(super) fn log_start(part: &Part, bounded: bool, corrupt: bool, log_start: u6
         let what = format!("the log start of {key} ran back from {} to {log_start}", part.log_start);
         findings.report(Promise::LogStart, what);
     }
-    if !bounded && log_start > part.trim_asked {
+    if !bounded && log_start > part.trim_requested {
         let what = format!("nobody asked for a log start of {log_start} in {key}");
         findings.report(Promise::LogStart, what);
     }
@@ -53,7 +53,7 @@ pub(super) fn retained(
     young: impl Fn(RecordId) -> bool,
     findings: &mut Findings,
 ) {
-    if log_start <= part.log_start.max(part.trim_asked) || bytes >= RETENTION_BYTES_MIN {
+    if log_start <= part.log_start.max(part.trim_requested) || bytes >= RETENTION_BYTES_MIN {
         return;
     }
     let key = part.key;

@@ -67,7 +67,7 @@ pub struct Part {
     /// The largest log start that was seen.
     pub log_start: u64,
     /// The largest that was asked for.
-    pub trim_asked: u64,
+    pub trim_requested: u64,
     /// Offsets that a subscriber did not get, half open: the log start must have passed them.
     pub skipped: Vec<(u64, u64)>,
     /// The node has said that it is damaged.
@@ -84,7 +84,7 @@ impl Part {
             somewhere: BTreeSet::new(),
             end: 0,
             log_start: 0,
-            trim_asked: 0,
+            trim_requested: 0,
             skipped: Vec::new(),
             corrupt: false,
         }

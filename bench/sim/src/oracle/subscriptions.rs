@@ -35,12 +35,12 @@ impl SubscriptionOffsets {
 
     /// A commit is on its way that may name any place up to what was delivered, or none: the core was moving, or the
     /// name has had several lives.
-    pub fn asked_somewhere(&mut self, subscription: &str, key: PartKey) {
+    pub fn requested_unknown(&mut self, subscription: &str, key: PartKey) {
         self.kept(subscription, key).loose = true;
     }
 
     /// A commit is on its way.
-    pub fn asked(&mut self, subscription: &str, key: PartKey, offset: u64) {
+    pub fn requested(&mut self, subscription: &str, key: PartKey, offset: u64) {
         let kept = self.kept(subscription, key);
         kept.open.push(offset);
         kept.all.insert(offset);
@@ -90,13 +90,13 @@ impl SubscriptionOffsets {
                 }
                 continue;
             };
-            let asked = match strict {
+            let requested = match strict {
                 _ if kept.loose => true,
                 true => kept.acked == Some(position) || kept.open.contains(&position),
                 false => kept.acked == Some(position) || kept.all.contains(&position),
             };
             let bound = kept.delivered.max(log_start(*key));
-            if !asked {
+            if !requested {
                 let (acked, open) = (kept.acked, &kept.open);
                 let what =
                     format!("{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} asked");

@@ -25,7 +25,7 @@ pub struct Wish {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
     /// Asked for; it may be there or not.
-    Asked,
+    Requested,
     /// It is there.
     Live,
     /// Its end was asked for; it may be there or not.
@@ -46,7 +46,7 @@ pub struct TopicRun {
     /// How far it is.
     pub life: Life,
     /// When it was asked for.
-    pub asked_at: u64,
+    pub requested_at: u64,
     /// When it was gone for certain.
     pub gone_at: Option<u64>,
     /// Group and shard of each partition, once they are known.
@@ -59,7 +59,7 @@ pub struct TopicRun {
 impl TopicRun {
     /// Whether something sent at `from` may have come here, up to `to`.
     pub fn could_hold(&self, from: u64, to: u64) -> bool {
-        self.asked_at <= to && self.gone_at.is_none_or(|gone| gone >= from)
+        self.requested_at <= to && self.gone_at.is_none_or(|gone| gone >= from)
     }
 
     /// Its partitions.
@@ -86,15 +86,15 @@ pub struct Topics {
 
 impl Topics {
     /// Somebody asks for a topic.
-    pub fn asked(&mut self, name: &str, wish: Wish, now: u64) -> TopicKey {
+    pub fn requested(&mut self, name: &str, wish: Wish, now: u64) -> TopicKey {
         let key = TopicKey(self.runs.len() as u32);
         let part = |number| Part::new(PartKey { topic: key, number });
         self.runs.push(TopicRun {
             key,
             name: name.to_string(),
             wish,
-            life: Life::Asked,
-            asked_at: now,
+            life: Life::Requested,
+            requested_at: now,
             gone_at: None,
             raft_groups: Vec::new(),
             timed: false,
@@ -104,7 +104,7 @@ impl Topics {
     }
 
     pub(super) fn latest(&self) -> u64 {
-        self.runs.iter().map(|run| run.asked_at.max(run.gone_at.unwrap_or(0))).max().unwrap_or(0)
+        self.runs.iter().map(|run| run.requested_at.max(run.gone_at.unwrap_or(0))).max().unwrap_or(0)
     }
 
     /// The node has said that it is there.
@@ -118,7 +118,7 @@ impl Topics {
     }
 
     /// Somebody asks for its end.
-    pub fn delete_asked(&mut self, key: TopicKey) {
+    pub fn delete_requested(&mut self, key: TopicKey) {
         self.run_mut(key).life = Life::Dying;
     }
 
@@ -138,9 +138,9 @@ impl Topics {
     }
 
     /// Somebody asks for a log start.
-    pub fn trim_asked(&mut self, key: PartKey, to: u64) {
+    pub fn trim_requested(&mut self, key: PartKey, to: u64) {
         let part = self.part_mut(key);
-        part.trim_asked = part.trim_asked.max(to);
+        part.trim_requested = part.trim_requested.max(to);
     }
 
     fn end(&mut self, key: TopicKey, now: u64) {
@@ -217,8 +217,8 @@ impl Topics {
                     findings.report(Promise::DeletedComesBack, what);
                 }
                 (Life::Dying, None) => self.end(key, now),
-                (Life::Asked, None) if settled => self.end(key, now),
-                (Life::Asked, None) => {}
+                (Life::Requested, None) if settled => self.end(key, now),
+                (Life::Requested, None) => {}
                 (_, Some(found)) => self.found(key, found, settled, findings),
             }
         }
@@ -242,7 +242,7 @@ impl Topics {
             findings.report(Promise::DeletedComesBack, what);
         } else if run.raft_groups.is_empty() {
             run.raft_groups.clone_from(&found.raft_groups);
-            if run.life == Life::Asked {
+            if run.life == Life::Requested {
                 run.life = Life::Live;
             }
             let raft_groups: Vec<u64> = run.raft_groups.iter().map(|(raft_group, _)| *raft_group).collect();

@@ -2,12 +2,12 @@
 //! fails.
 
 use super::{DATA, MEMORY_FLUSHED_WITHIN};
-use crate::face::{KAFKA, NATIVE};
 use crate::load::{Crew, Leave, leftovers, verify};
 use crate::oracle::{Promise, Recovery};
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use crate::sim::Shared;
+use crate::transport::{KAFKA, NATIVE};
 use flumen_io::mem::{Aim, Faults, MemBackend, MemMachine, MemWorld, Outcome};
 use flumen_io::{IoBackend, Machine};
 use flumen_model::node::topic::TopicSettings;
@@ -53,7 +53,7 @@ pub(super) struct Life {
     /// The node is told to end while its clients are at work.
     pub(super) under_load: bool,
     /// It is killed while it does what the operator asks for.
-    pub(super) dies_asked: bool,
+    pub(super) killed_during_request: bool,
 }
 
 /// How it ended.
@@ -268,7 +268,7 @@ impl Conductor {
     async fn verify(&self, backend: &MemBackend, settled: bool) {
         self.shared.say(backend.now().0, || "everything is being verified".to_string());
         let verified = verify::everything(backend, &self.shared, settled).await;
-        if let Err(verify::Unanswered { why, is_corrupt }) = verified {
+        if let Err(verify::Unverified { why, is_corrupt }) = verified {
             self.shared.count("verifications without an answer", 1);
             self.shared.say(backend.now().0, || format!("the verification got no answer: {why}"));
             // What a disk lies about may fail now and then; what has only rotted is served, or called damaged.

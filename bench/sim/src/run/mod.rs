@@ -96,7 +96,7 @@ impl Course {
             let last = number + 1 == self.plan.lives;
             let steps = if last { left } else { left / (self.plan.lives - number) };
             let life = self.draw_life(number, last);
-            self.shared.begin_life(steps, life.dies_asked);
+            self.shared.begin_life(steps, life.killed_during_request);
             let end = self.one_life(life);
             left -= steps - self.shared.steps_left();
             if self.is_over() {
@@ -120,15 +120,15 @@ impl Course {
         let polls_max = if early { 1_000 } else { self.plan.polls_max };
         let polls = self.chance.skewed(10, polls_max);
         let is_killed = !last && dies && self.chance.one_in(7, 10);
-        let dies_asked = is_killed && self.chance.one_in(1, 3);
+        let killed_during_request = is_killed && self.chance.one_in(1, 3);
         let aim = self.draw_aim();
         let kill = if self.chance.one_in(1, 2) { Kill::Change(aim) } else { Kill::Polls(polls) };
-        let kill = (is_killed && !dies_asked).then_some(kill);
+        let kill = (is_killed && !killed_during_request).then_some(kill);
         let settled = self.chance.one_in(1, 2);
         let peace = self.chance.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
         let leave = if last || peace || settled { Leave::Settled } else { Leave::Abruptly };
         let under_load = leave == Leave::Abruptly && self.chance.one_in(2, 3);
-        Life { number, last, seed, kill, leave, peace, under_load, dies_asked }
+        Life { number, last, seed, kill, leave, peace, under_load, killed_during_request }
     }
 
     /// A change of the disk behind which the process dies: where one thing must be durable before another, a kill at any

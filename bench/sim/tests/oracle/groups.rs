@@ -50,12 +50,12 @@ fn a_member_with_another_assignment_in_the_same_generation_is_found() {
 }
 
 /// A member is told of generation 1, something happens, and a commit of it that was asked for at `asked_at` is acked.
-fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, asked_at: u64) -> Option<Promise> {
+fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: u64) -> Option<Promise> {
     let mut oracle = Oracle::default();
     assign(&mut oracle, by, &[0], 1);
     happens(&mut oracle);
-    let id = oracle.groups.commits(GROUP, &[(part(0), 5)], asked_at);
-    oracle.committed(GROUP, id, by, asked_at, asked_at + 1);
+    let id = oracle.groups.commits(GROUP, &[(part(0), 5)], requested_at);
+    oracle.committed(GROUP, id, by, requested_at, requested_at + 1);
     found(&oracle)
 }
 
@@ -69,8 +69,12 @@ fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
     assert_eq!(commits_after(next, &one, 11), Some(Promise::FencedOut));
     assert_eq!(commits_after(left, &one, 11), Some(Promise::FencedOut));
     assert_eq!(commits_after(replaced, &named, 11), Some(Promise::FencedOut));
-    for asked_at in [9, 10] {
-        assert_eq!(commits_after(next, &one, asked_at), None, "it was under way when the generation began");
+    for requested_at in [9, 10] {
+        assert_eq!(
+            commits_after(next, &one, requested_at),
+            None,
+            "it was under way when the generation began"
+        );
     }
     let crashed = |oracle: &mut Oracle| {
         left(oracle);
@@ -85,10 +89,10 @@ type Committed = (u64, u64, Option<u64>);
 /// Somebody asks from 100 to 110 what is committed.
 fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Promise> {
     let mut history = History::of(wish());
-    for (offset, asked_at, acked_at) in commits {
-        let id = history.oracle.groups.commits(GROUP, &[(part(0), *offset)], *asked_at);
+    for (offset, requested_at, acked_at) in commits {
+        let id = history.oracle.groups.commits(GROUP, &[(part(0), *offset)], *requested_at);
         if let Some(acked_at) = acked_at {
-            history.oracle.committed(GROUP, id, &member(1, "a"), *asked_at, *acked_at);
+            history.oracle.committed(GROUP, id, &member(1, "a"), *requested_at, *acked_at);
         }
     }
     history.oracle.committed_found(GROUP, history.key, kept, (100, 110));
@@ -136,7 +140,7 @@ fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
     let id = history.oracle.groups.commits(GROUP, &[(part(0), 5)], 10);
     history.oracle.committed(GROUP, id, &member(1, "a"), 10, 11);
     history.oracle.topics.deleted(history.key.topic, 20);
-    let topic = history.oracle.topics.asked("t", wish(), 30);
+    let topic = history.oracle.topics.requested("t", wish(), 30);
     history.oracle.listed(&[listed("t", 17)], false, 31);
     let key = flumen_sim::oracle::PartKey { topic, number: 0 };
     history.oracle.committed_found(GROUP, key, None, (40, 41));

@@ -19,10 +19,10 @@ mod share;
 mod target;
 mod wanted;
 
-use super::ask::{ConsumerHeartbeat, Heard, Leave};
 use super::coordinator::Effect;
 use super::group::{Turn, unknown_member};
 use super::member::Call;
+use super::requests::{ConsumerHeartbeat, Heard, Leave};
 use crate::offsets::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
@@ -78,34 +78,40 @@ pub(super) struct ConsumerGroup {
 /// # Errors
 /// [`Code::InvalidRequest`], [`Code::UnsupportedAssignor`], [`Code::InvalidPattern`].
 pub(super) fn check_heartbeat(
-    ask: &ConsumerHeartbeat,
+    request: &ConsumerHeartbeat,
     group: Option<&ConsumerGroup>,
     matching: &mut MatchBudget,
 ) -> Result<()> {
-    let is_join = ask.epoch == 0;
-    let has_nothing = ask.owned.as_ref().is_some_and(Vec::is_empty);
+    let is_join = request.epoch == 0;
+    let has_nothing = request.owned.as_ref().is_some_and(Vec::is_empty);
     let wrong = [
-        (ask.member.is_empty() && !is_join, "a member has an id"),
-        (ask.instance.as_ref().is_some_and(String::is_empty), "a static name is not empty"),
-        (ask.epoch < LEAVES_FOR_A_WHILE, "there is no such epoch"),
+        (request.member.is_empty() && !is_join, "a member has an id"),
+        (request.instance.as_ref().is_some_and(String::is_empty), "a static name is not empty"),
+        (request.epoch < LEAVES_FOR_A_WHILE, "there is no such epoch"),
         (
-            is_join && ask.rebalance_timeout_ms.is_none(),
+            is_join && request.rebalance_timeout_ms.is_none(),
             "whoever joins says how long it may take to give partitions up",
         ),
         (is_join && !has_nothing, "whoever joins has no partitions yet"),
-        (is_join && ask.topics.is_none() && ask.pattern.is_none(), "whoever joins says what it reads"),
-        (ask.epoch == LEAVES_FOR_A_WHILE && ask.instance.is_none(), "only static members leave for a while"),
+        (
+            is_join && request.topics.is_none() && request.pattern.is_none(),
+            "whoever joins says what it reads",
+        ),
+        (
+            request.epoch == LEAVES_FOR_A_WHILE && request.instance.is_none(),
+            "only static members leave for a while",
+        ),
     ];
     if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
         return Err(Error::new(Code::InvalidRequest, what));
     }
-    if let Some(name) = ask.assignor.as_deref().filter(|name| Assignor::of_name(name).is_none()) {
+    if let Some(name) = request.assignor.as_deref().filter(|name| Assignor::of_name(name).is_none()) {
         let message = format!("there is no assignor {name:?}: name uniform or range, or none");
         return Err(Error::new(Code::UnsupportedAssignor, message.chars().take(200).collect::<String>()));
     }
     let is_new =
         |pattern: &&str| !pattern.is_empty() && group.is_none_or(|group| !group.patterns.contains(pattern));
-    ask.pattern.as_deref().filter(is_new).map_or(Ok(()), |pattern| matching.validate(pattern))
+    request.pattern.as_deref().filter(is_new).map_or(Ok(()), |pattern| matching.validate(pattern))
 }
 
 impl ConsumerGroup {
@@ -173,43 +179,44 @@ impl ConsumerGroup {
         &mut self,
         turn: &mut Turn<'_>,
         call: Call,
-        ask: ConsumerHeartbeat,
+        request: ConsumerHeartbeat,
         chance: u128,
     ) -> Result<()> {
-        let id: Box<str> = match ask.member.as_str() {
+        let id: Box<str> = match request.member.as_str() {
             "" => super::group::uuid(chance).to_string().into(),
             id => id.into(),
         };
-        let is_new = match ask.epoch {
-            0 => self.join(turn, &id, &ask)?,
+        let is_new = match request.epoch {
+            0 => self.join(turn, &id, &request)?,
             LEAVES | LEAVES_FOR_A_WHILE => {
-                self.check_member(&id, ask.instance.as_deref())?;
-                let is_back_soon = ask.epoch == LEAVES_FOR_A_WHILE;
+                self.check_member(&id, request.instance.as_deref())?;
+                let is_back_soon = request.epoch == LEAVES_FOR_A_WHILE;
                 if is_back_soon {
                     self.go_away(turn, &id)
                 } else {
                     self.remove(turn, &id)
                 }
-                let heard = Heard { member: id, epoch: ask.epoch, again_ms: turn.beat_ms, assigned: None };
+                let heard =
+                    Heard { member: id, epoch: request.epoch, again_ms: turn.beat_ms, assigned: None };
                 turn.out.push(Effect::Heard(call, Ok(heard)));
                 self.share(turn);
                 return Ok(());
             }
             epoch => {
-                self.check_epoch(&id, epoch, &ask)?;
+                self.check_epoch(&id, epoch, &request)?;
                 false
             }
         };
         // What is durable must name a member before it is told anything.
-        let mut epoch = if ask.epoch == 0 { self.epoch } else { self.assignment_epoch };
-        let is_full = ask.rebalance_timeout_ms.is_some()
-            && (ask.topics.is_some() || ask.pattern.is_some())
-            && ask.owned.is_some();
-        if self.update(turn, &id, &ask) || is_new {
+        let mut epoch = if request.epoch == 0 { self.epoch } else { self.assignment_epoch };
+        let is_full = request.rebalance_timeout_ms.is_some()
+            && (request.topics.is_some() || request.pattern.is_some())
+            && request.owned.is_some();
+        if self.update(turn, &id, &request) || is_new {
             self.epoch = next(self.epoch);
             epoch = self.epoch;
         }
-        let waiting = Waiting { call, epoch, owned: ask.owned.map(one_by_one), tells_all: is_full };
+        let waiting = Waiting { call, epoch, owned: request.owned.map(one_by_one), tells_all: is_full };
         self.wait(turn, &id, waiting);
         Ok(())
     }
@@ -229,9 +236,9 @@ impl ConsumerGroup {
     }
 
     /// A new member, one that was fenced, or one whose answer was lost. Tells whether the group did not know its id.
-    fn join(&mut self, turn: &mut Turn<'_>, id: &str, ask: &ConsumerHeartbeat) -> Result<bool> {
+    fn join(&mut self, turn: &mut Turn<'_>, id: &str, request: &ConsumerHeartbeat) -> Result<bool> {
         let is_new = !self.members.contains_key(id);
-        let holder = ask.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
+        let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
         if let Some(holder) = holder.filter(|holder| **holder != *id) {
             let old = &self.members[&holder];
             if old.classic.is_none() && old.is_guess && turn.now < old.heard_by(turn.beat_ms) {
@@ -247,38 +254,39 @@ impl ConsumerGroup {
         }
         if !self.members.contains_key(id) {
             self.check_room(turn)?;
-            self.add(turn, id, ask.instance.as_deref(), turn.session_ms);
+            self.add(turn, id, request.instance.as_deref(), turn.session_ms);
         }
         let member = self.members.get_mut(id).expect("it is there by now");
         (member.is_away, member.classic) = (false, None);
         (member.client_id, member.client_host) =
-            (ask.client_id.as_str().into(), ask.client_host.as_str().into());
+            (request.client_id.as_str().into(), request.client_host.as_str().into());
         Ok(is_new)
     }
 
     /// Takes over what a member says anew, and tells whether that asks for another target.
-    fn update(&mut self, turn: &Turn<'_>, id: &str, ask: &ConsumerHeartbeat) -> bool {
+    fn update(&mut self, turn: &Turn<'_>, id: &str, request: &ConsumerHeartbeat) -> bool {
         let member = self.members.get_mut(id).expect("it was looked at");
         member.session_ms = turn.session_ms;
-        member.rebalance_ms = ask.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
+        member.rebalance_ms = request.rebalance_timeout_ms.unwrap_or(member.rebalance_ms);
         // A new wish alone moves nothing: it counts at the next occasion.
-        member.assignor = ask.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
-        if ask.topics.is_none() && ask.pattern.is_none() {
+        member.assignor = request.assignor.as_deref().map_or(member.assignor, Assignor::of_name);
+        if request.topics.is_none() && request.pattern.is_none() {
             return false;
         }
-        let names = match &ask.topics {
+        let names = match &request.topics {
             Some(topics) => topics.iter().map(|name| name.as_str().into()).collect(),
             None => member.wanted.names.clone(),
         };
-        let pattern = ask.pattern.as_deref().or(member.wanted.pattern.as_deref());
+        let pattern = request.pattern.as_deref().or(member.wanted.pattern.as_deref());
         let wanted = Wanted::new(names, pattern);
         self.want(turn.topics, id, wanted)
     }
 
     /// Refuses a newcomer for whom there is no place.
-    pub(super) fn check_join(&self, turn: &Turn<'_>, ask: &ConsumerHeartbeat) -> Result<()> {
+    pub(super) fn check_join(&self, turn: &Turn<'_>, request: &ConsumerHeartbeat) -> Result<()> {
         let has_place = |instance: &String| self.statics.contains_key(&**instance);
-        match ask.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*ask.member) {
+        match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
+        {
             true => Ok(()),
             false => self.check_room(turn),
         }
@@ -385,14 +393,14 @@ impl ConsumerGroup {
     }
 
     /// Whether a heartbeat is of the member's epoch, or repeats one whose answer was lost.
-    fn check_epoch(&mut self, id: &str, epoch: i32, ask: &ConsumerHeartbeat) -> Result<()> {
-        self.check_member(id, ask.instance.as_deref())?;
+    fn check_epoch(&mut self, id: &str, epoch: i32, request: &ConsumerHeartbeat) -> Result<()> {
+        self.check_member(id, request.instance.as_deref())?;
         let member = self.members.get_mut(id).expect("it was checked");
         if member.classic.is_some() {
             return Err(unknown_member());
         }
         if member.is_guess && epoch <= member.epoch {
-            if ask.owned.is_none() {
+            if request.owned.is_none() {
                 let message = "the group has a new coordinator: say what you have, then go on";
                 return Err(Error::new(Code::NotReady, message));
             }
@@ -402,7 +410,8 @@ impl ConsumerGroup {
             numbers.iter().all(|number| member.assigned.contains_key(&(*topic, *number)))
         };
         let is_repeated = || {
-            epoch == member.epoch_before && ask.owned.as_ref().is_some_and(|owned| owned.iter().all(is_had))
+            epoch == member.epoch_before
+                && request.owned.as_ref().is_some_and(|owned| owned.iter().all(is_had))
         };
         if epoch == member.epoch || is_repeated() {
             return Ok(());

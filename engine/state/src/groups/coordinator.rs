@@ -4,13 +4,13 @@
 
 mod admins;
 
-use super::ask::{
-    CommitOffsets, ConsumerHeartbeat, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, SyncGroup, Synced,
-};
 use super::consumer::{ConsumerGroup, MatchBudget, check_heartbeat, is_of_consumers};
 use super::consumer_settings::ConsumerSettings;
 use super::group::{Group, Turn, unknown_member};
 use super::member::Call;
+use super::requests::{
+    CommitOffsets, ConsumerHeartbeat, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, SyncGroup, Synced,
+};
 use crate::metadata::MetadataView;
 use crate::offsets::{AllSettings, Generation, Protocol, SubscriptionName};
 use flumen_model::node::limits::{
@@ -226,8 +226,15 @@ impl Coordinator {
     }
 
     /// Takes in a join, whose answer is an effect. `stored` is the group's durable generation.
-    pub fn join(&mut self, now: Now, call: Call, ask: JoinGroup, chance: u128, stored: Option<&Generation>) {
-        if let Err(error) = self.try_join(now, call, ask, chance, stored) {
+    pub fn join(
+        &mut self,
+        now: Now,
+        call: Call,
+        request: JoinGroup,
+        chance: u128,
+        stored: Option<&Generation>,
+    ) {
+        if let Err(error) = self.try_join(now, call, request, chance, stored) {
             self.out.push(Effect::Joined(call, Err(error)));
         }
     }
@@ -236,19 +243,19 @@ impl Coordinator {
         &mut self,
         now: Now,
         call: Call,
-        ask: JoinGroup,
+        request: JoinGroup,
         chance: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
-        let name = group_name(&ask.group)?;
+        let name = group_name(&request.group)?;
         let (min, max) = self.settings.session_ms;
-        if !(min..=max).contains(&ask.session_timeout_ms) {
+        if !(min..=max).contains(&request.session_timeout_ms) {
             let message =
-                format!("a session timeout must be {min} to {max} ms, not {}", ask.session_timeout_ms);
+                format!("a session timeout must be {min} to {max} ms, not {}", request.session_timeout_ms);
             return Err(Error::new(Code::InvalidSessionTimeout, message));
         }
         if !self.groups.contains_key(&name) {
-            if !ask.member.is_empty() {
+            if !request.member.is_empty() {
                 return Err(unknown_member());
             }
             self.check_groups()?;
@@ -258,13 +265,13 @@ impl Coordinator {
         let held = self.groups[&name].bytes;
         self.step(now, &name, |group, turn| match group {
             Kind::Classic(group) => {
-                check_size(group.growth(&ask), ask.protocols.len(), held, turn, left)?;
-                group.join(turn, call, ask, chance)
+                check_size(group.growth(&request), request.protocols.len(), held, turn, left)?;
+                group.join(turn, call, request, chance)
             }
             Kind::Consumer(group) => {
-                let said = ask.protocols.iter().map(Protocol::bytes).sum();
-                check_size(group.growth(&ask.member, said), ask.protocols.len(), held, turn, left)?;
-                group.join_classic(turn, call, ask, chance)
+                let said = request.protocols.iter().map(Protocol::bytes).sum();
+                check_size(group.growth(&request.member, said), request.protocols.len(), held, turn, left)?;
+                group.join_classic(turn, call, request, chance)
             }
         })
         .expect("the group is there")
@@ -284,11 +291,11 @@ impl Coordinator {
         &mut self,
         now: Now,
         call: Call,
-        ask: ConsumerHeartbeat,
+        request: ConsumerHeartbeat,
         chance: u128,
         stored: Option<&Generation>,
     ) {
-        if let Err(error) = self.try_heartbeat(now, call, ask, chance, stored) {
+        if let Err(error) = self.try_heartbeat(now, call, request, chance, stored) {
             self.out.push(Effect::Heard(call, Err(error)));
         }
     }
@@ -297,17 +304,17 @@ impl Coordinator {
         &mut self,
         now: Now,
         call: Call,
-        ask: ConsumerHeartbeat,
+        request: ConsumerHeartbeat,
         chance: u128,
         stored: Option<&Generation>,
     ) -> Result<()> {
-        let name = group_name(&ask.group)?;
+        let name = group_name(&request.group)?;
         self.matching.refill();
         match self.groups.get(&name).map(|seat| &seat.group) {
-            Some(Kind::Consumer(group)) => check_heartbeat(&ask, Some(group), &mut self.matching)?,
-            _ => check_heartbeat(&ask, None, &mut self.matching)?,
+            Some(Kind::Consumer(group)) => check_heartbeat(&request, Some(group), &mut self.matching)?,
+            _ => check_heartbeat(&request, None, &mut self.matching)?,
         }
-        let is_join = ask.epoch == 0;
+        let is_join = request.epoch == 0;
         if !self.groups.contains_key(&name) {
             if !is_join {
                 return Err(unknown_member());
@@ -319,19 +326,19 @@ impl Coordinator {
         let left = self.settings.bytes_max.saturating_sub(self.bytes);
         let held = self.groups[&name].bytes;
         self.step(now, &name, |group, turn| {
-            let names = ask.topics.iter().flatten().chain(&ask.pattern);
+            let names = request.topics.iter().flatten().chain(&request.pattern);
             let said = names.map(|name| 16 + name.len() as u64).sum();
             let growth =
-                if let Kind::Consumer(group) = group { group.growth(&ask.member, said) } else { said };
+                if let Kind::Consumer(group) = group { group.growth(&request.member, said) } else { said };
             check_size(growth, 0, held, turn, left)?;
             if let Kind::Classic(classic) = group {
                 if !is_join {
                     return Err(unknown_member());
                 }
-                *group = Kind::Consumer(upgraded(classic, turn, &ask)?);
+                *group = Kind::Consumer(upgraded(classic, turn, &request)?);
             }
             match group {
-                Kind::Consumer(group) => group.beat(turn, call, ask, chance),
+                Kind::Consumer(group) => group.beat(turn, call, request, chance),
                 Kind::Classic(_) => unreachable!("it was just made another one"),
             }
         })
@@ -339,11 +346,11 @@ impl Coordinator {
     }
 
     /// Takes in a sync, whose answer is an effect.
-    pub fn sync(&mut self, now: Now, call: Call, ask: SyncGroup) {
-        let result = group_name(&ask.group).and_then(|name| {
+    pub fn sync(&mut self, now: Now, call: Call, request: SyncGroup) {
+        let result = group_name(&request.group).and_then(|name| {
             let answer = self.step(now, &name, |group, turn| match group {
-                Kind::Classic(group) => group.sync(turn, call, ask),
-                Kind::Consumer(group) => group.sync(turn, call, &ask),
+                Kind::Classic(group) => group.sync(turn, call, request),
+                Kind::Consumer(group) => group.sync(turn, call, &request),
             });
             answer.unwrap_or_else(|| Err(unknown_member()))
         });
@@ -356,21 +363,20 @@ impl Coordinator {
     ///
     /// # Errors
     /// An unknown or fenced member, an old generation, or a rebalance that it must take part in.
-    pub fn heartbeat(&mut self, now: Now, ask: &Heartbeat) -> Result<()> {
-        check_named(&ask.group)?;
-        let seat = self.groups.get_mut(ask.group.as_str()).ok_or_else(unknown_member)?;
+    pub fn heartbeat(&mut self, now: Now, request: &Heartbeat) -> Result<()> {
+        check_named(&request.group)?;
+        let seat = self.groups.get_mut(request.group.as_str()).ok_or_else(unknown_member)?;
         // It only ever lives longer: the wake-up that is set stays, and is early.
-        either!(&mut seat.group, group => group.heartbeat(now.mono, ask))
+        either!(&mut seat.group, group => group.heartbeat(now.mono, request))
     }
 
     /// Members leave.
     ///
     /// # Errors
     /// A group without members; what is wrong with a single one stands in its place.
-    pub fn leave(&mut self, now: Now, ask: LeaveGroup) -> Result<Vec<Result<()>>> {
-        let name = group_name(&ask.group)?;
-        let leave =
-            |group: &mut Kind, turn: &mut Turn<'_>| either!(group, group => group.leave(turn, ask.members));
+    pub fn leave(&mut self, now: Now, request: LeaveGroup) -> Result<Vec<Result<()>>> {
+        let name = group_name(&request.group)?;
+        let leave = |group: &mut Kind, turn: &mut Turn<'_>| either!(group, group => group.leave(turn, request.members));
         let answers = self.step(now, &name, leave);
         answers.ok_or_else(unknown_member)
     }
@@ -380,18 +386,19 @@ impl Coordinator {
     /// # Errors
     /// What Kafka refuses a commit with. [`Code::UnknownSubscription`] of a group that is not there: before
     /// OffsetCommit 9 that is shown as [`Code::IllegalGeneration`].
-    pub fn check_commit(&mut self, now: Now, ask: &CommitOffsets, is_known: bool) -> Result<()> {
-        if let Some(seat) = self.groups.get_mut(ask.group.as_str()) {
-            let (instance, epoch, member) = (ask.instance.as_deref(), ask.generation, &ask.member);
+    pub fn check_commit(&mut self, now: Now, request: &CommitOffsets, is_known: bool) -> Result<()> {
+        if let Some(seat) = self.groups.get_mut(request.group.as_str()) {
+            let (instance, epoch, member) =
+                (request.instance.as_deref(), request.generation, &request.member);
             return match &mut seat.group {
                 Kind::Classic(group) => group.check_commit(now.mono, epoch, member, instance),
-                Kind::Consumer(group) => group.check_commit(now.mono, epoch, member, &ask.offsets),
+                Kind::Consumer(group) => group.check_commit(now.mono, epoch, member, &request.offsets),
             };
         }
-        match ask.generation {
+        match request.generation {
             ..0 => Ok(()),
             _ if is_known => Err(unknown_member()),
-            _ => Err(unknown_group(&ask.group)),
+            _ => Err(unknown_group(&request.group)),
         }
     }
 
@@ -466,7 +473,7 @@ fn settings_of<'a>(all: &'a AllSettings, group: &SubscriptionName) -> &'a Consum
 }
 
 /// A group of the classic protocol becomes one whose partitions the coordinator shares.
-fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, ask: &ConsumerHeartbeat) -> Result<ConsumerGroup> {
+fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, request: &ConsumerHeartbeat) -> Result<ConsumerGroup> {
     let generation = classic.settled(turn.wall);
     if classic.is_empty() {
         return Ok(ConsumerGroup::new(generation.number.max(1), classic.is_stored));
@@ -479,7 +486,7 @@ fn upgraded(classic: &mut Group, turn: &mut Turn<'_>, ask: &ConsumerHeartbeat) -
         Error::new(Code::UnknownSubscription, message)
     })?;
     // Nobody rebalances for one that is refused.
-    group.check_join(turn, ask)?;
+    group.check_join(turn, request)?;
     classic.send_back(turn);
     Ok(group)
 }

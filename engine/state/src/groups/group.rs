@@ -3,13 +3,13 @@
 
 mod rounds;
 
-use super::ask::{
-    GroupDescription, GroupStatus, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave,
-    MemberDescription, SyncGroup, Synced,
-};
 use super::consumer::MatchBudget;
 use super::coordinator::{Effect, Settings};
 use super::member::{Call, Member, millis};
+use super::requests::{
+    GroupDescription, GroupStatus, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave,
+    MemberDescription, SyncGroup, Synced,
+};
 use super::subscribed::subscribes;
 use crate::metadata::MetadataView;
 use crate::offsets::{Generation, Protocol, SubscriptionName};
@@ -164,24 +164,24 @@ impl Group {
         &mut self,
         turn: &mut Turn<'_>,
         call: Call,
-        ask: JoinGroup,
+        request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
-        self.check_room(turn.settings, &ask)?;
-        self.check_protocols(&ask)?;
-        if ask.member.is_empty() {
-            self.join_new(turn, call, ask, chance);
+        self.check_room(turn.settings, &request)?;
+        self.check_protocols(&request)?;
+        if request.member.is_empty() {
+            self.join_new(turn, call, request, chance);
             return Ok(());
         }
-        if ask.instance.is_none() && self.promised.remove(&*ask.member).is_some() {
-            let id = ask.member.clone().into();
-            self.add(turn, call, id, ask);
+        if request.instance.is_none() && self.promised.remove(&*request.member).is_some() {
+            let id = request.member.clone().into();
+            self.add(turn, call, id, request);
             return Ok(());
         }
-        self.check_member(&ask.member, ask.instance.as_deref())?;
-        let member = &self.members[&*ask.member];
-        let is_same = member.told.protocols == ask.protocols;
-        let is_leader = *self.leader == *ask.member;
+        self.check_member(&request.member, request.instance.as_deref())?;
+        let member = &self.members[&*request.member];
+        let is_same = member.told.protocols == request.protocols;
+        let is_leader = *self.leader == *request.member;
         let is_answered = match self.phase {
             // Its answer may have been lost.
             Phase::Completing { .. } => is_same,
@@ -190,12 +190,12 @@ impl Group {
             _ => false,
         };
         if is_answered {
-            let joined = self.joined(&ask.member, &self.leader, false);
+            let joined = self.joined(&request.member, &self.leader, false);
             turn.joined(call, Ok(Join::Joined(joined)));
             return Ok(());
         }
-        let member = self.members.get_mut(&*ask.member).expect("it was looked at");
-        member.update(ask);
+        let member = self.members.get_mut(&*request.member).expect("it was looked at");
+        member.update(request);
         if let Some(older) = member.joining.replace(call) {
             turn.joined(older, Err(rebalancing()));
         }
@@ -203,31 +203,32 @@ impl Group {
         Ok(())
     }
 
-    fn join_new(&mut self, turn: &mut Turn<'_>, call: Call, ask: JoinGroup, chance: u128) {
-        let id = format!("{}-{}", ask.instance.as_ref().unwrap_or(&ask.client_id), uuid(chance));
-        let holder = ask.instance.as_deref().and_then(|instance| self.statics.get(instance)).cloned();
+    fn join_new(&mut self, turn: &mut Turn<'_>, call: Call, request: JoinGroup, chance: u128) {
+        let id = format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance));
+        let holder = request.instance.as_deref().and_then(|instance| self.statics.get(instance)).cloned();
         if let Some(old) = holder {
-            self.replace(turn, call, &old, id.into(), ask);
-        } else if ask.instance.is_none() && ask.member_id_first {
-            let until = turn.now.plus(millis(ask.session_timeout_ms));
+            self.replace(turn, call, &old, id.into(), request);
+        } else if request.instance.is_none() && request.member_id_first {
+            let until = turn.now.plus(millis(request.session_timeout_ms));
             self.promised.insert(id.clone().into(), until);
             turn.joined(call, Ok(Join::WithId(id)));
         } else {
-            self.add(turn, call, id.into(), ask);
+            self.add(turn, call, id.into(), request);
         }
     }
 
-    pub(super) fn sync(&mut self, turn: &mut Turn<'_>, call: Call, ask: SyncGroup) -> Result<()> {
-        self.check_member(&ask.member, ask.instance.as_deref())?;
-        self.check_generation(ask.generation)?;
+    pub(super) fn sync(&mut self, turn: &mut Turn<'_>, call: Call, request: SyncGroup) -> Result<()> {
+        self.check_member(&request.member, request.instance.as_deref())?;
+        self.check_generation(request.generation)?;
         let differs = |said: &Option<String>, is: &str| said.as_ref().is_some_and(|said| said != is);
-        if differs(&ask.protocol_type, &self.protocol_type) || differs(&ask.protocol, &self.protocol) {
+        if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol)
+        {
             return Err(inconsistent("the member takes the group for one of another protocol"));
         }
         if matches!(self.phase, Phase::Preparing { .. }) {
             return Err(rebalancing());
         }
-        let member = self.members.get_mut(&*ask.member).expect("it was checked");
+        let member = self.members.get_mut(&*request.member).expect("it was checked");
         member.owes_sync = false;
         if self.phase == Phase::Stable {
             let assignment = member.told.assignment.clone();
@@ -238,16 +239,16 @@ impl Group {
         if self.members.values().all(|member| !member.owes_sync) {
             self.sync_until = None;
         }
-        if self.phase == (Phase::Completing { assigned: false }) && *self.leader == *ask.member {
-            self.assign(turn, ask.assignments);
+        if self.phase == (Phase::Completing { assigned: false }) && *self.leader == *request.member {
+            self.assign(turn, request.assignments);
         }
         Ok(())
     }
 
-    pub(super) fn heartbeat(&mut self, now: Mono, ask: &Heartbeat) -> Result<()> {
-        self.check_member(&ask.member, ask.instance.as_deref())?;
-        self.check_generation(ask.generation)?;
-        self.members.get_mut(&*ask.member).expect("it was checked").renew(now);
+    pub(super) fn heartbeat(&mut self, now: Mono, request: &Heartbeat) -> Result<()> {
+        self.check_member(&request.member, request.instance.as_deref())?;
+        self.check_generation(request.generation)?;
+        self.members.get_mut(&*request.member).expect("it was checked").renew(now);
         if matches!(self.phase, Phase::Preparing { .. }) { Err(rebalancing()) } else { Ok(()) }
     }
 
@@ -372,28 +373,32 @@ impl Group {
     }
 
     /// The member that joins again, by its id or its static name.
-    fn known(&self, ask: &JoinGroup) -> Option<&Member> {
-        let holder = ask.instance.as_deref().and_then(|instance| self.statics.get(instance));
-        let id = holder.filter(|_| ask.member.is_empty()).map_or(ask.member.as_str(), |holder| holder);
+    fn known(&self, request: &JoinGroup) -> Option<&Member> {
+        let holder = request.instance.as_deref().and_then(|instance| self.statics.get(instance));
+        let id =
+            holder.filter(|_| request.member.is_empty()).map_or(request.member.as_str(), |holder| holder);
         self.members.get(id)
     }
 
     /// What the group would grow by if the member joined, in bytes.
-    pub(super) fn growth(&self, ask: &JoinGroup) -> u64 {
-        let names =
-            ask.client_id.len() + ask.client_host.len() + 2 * ask.instance.as_ref().map_or(0, String::len);
-        let said: u64 = ask.protocols.iter().map(Protocol::bytes).sum();
+    pub(super) fn growth(&self, request: &JoinGroup) -> u64 {
+        let names = request.client_id.len()
+            + request.client_host.len()
+            + 2 * request.instance.as_ref().map_or(0, String::len);
+        let said: u64 = request.protocols.iter().map(Protocol::bytes).sum();
         let old: u64 =
-            self.known(ask).map_or(0, |member| member.told.protocols.iter().map(Protocol::bytes).sum());
-        match self.known(ask) {
+            self.known(request).map_or(0, |member| member.told.protocols.iter().map(Protocol::bytes).sum());
+        match self.known(request) {
             Some(_) => said.saturating_sub(old),
-            None => said + (names + ask.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64,
+            None => {
+                said + (names + request.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64
+            }
         }
     }
 
-    fn check_room(&self, settings: &Settings, ask: &JoinGroup) -> Result<()> {
+    fn check_room(&self, settings: &Settings, request: &JoinGroup) -> Result<()> {
         let waiting = || self.members.values().filter(|member| member.joining.is_some()).count();
-        let known = self.known(ask);
+        let known = self.known(request);
         let is_full = match self.phase {
             Phase::Empty => false,
             Phase::Preparing { .. } => {
@@ -401,7 +406,7 @@ impl Group {
             }
             _ => known.is_none() && self.members.len() >= settings.members_max,
         };
-        if is_full || (ask.member.is_empty() && self.promised.len() >= settings.members_max) {
+        if is_full || (request.member.is_empty() && self.promised.len() >= settings.members_max) {
             let message = format!("the group has {} members, which is its limit", settings.members_max);
             return Err(Error::new(Code::GroupFull, message));
         }
@@ -409,19 +414,19 @@ impl Group {
     }
 
     /// Every member must know a protocol that the new one knows.
-    fn check_protocols(&self, ask: &JoinGroup) -> Result<()> {
+    fn check_protocols(&self, request: &JoinGroup) -> Result<()> {
         if self.members.is_empty() {
-            return match ask.protocol_type.is_empty() || ask.protocols.is_empty() {
+            return match request.protocol_type.is_empty() || request.protocols.is_empty() {
                 true => Err(inconsistent("a member must name a protocol type and a protocol")),
                 false => Ok(()),
             };
         }
         let known_to_all = |name: &str| self.members.values().all(|member| member.knows(name));
-        if *self.protocol_type != *ask.protocol_type {
+        if *self.protocol_type != *request.protocol_type {
             let message = format!("the group is one of type {:?}, the member is not", self.protocol_type);
             return Err(inconsistent(&message));
         }
-        match ask.protocols.iter().any(|protocol| known_to_all(&protocol.name)) {
+        match request.protocols.iter().any(|protocol| known_to_all(&protocol.name)) {
             true => Ok(()),
             false => Err(inconsistent("no protocol is known to the member and to all of the group")),
         }

@@ -1,6 +1,6 @@
 //! A member as the coordinator sees it: what it said, which of its calls wait, and until when it counts as alive.
 
-use super::ask::JoinGroup;
+use super::requests::JoinGroup;
 use crate::offsets::{GroupMember, Protocol};
 use bytes::Bytes;
 use flumen_model::Mono;
@@ -28,16 +28,16 @@ pub(super) struct Member {
 
 impl Member {
     /// A member that never belonged to a generation.
-    pub(super) fn new(id: Box<str>, ask: JoinGroup, call: Call, alive_until: Mono) -> Member {
+    pub(super) fn new(id: Box<str>, request: JoinGroup, call: Call, alive_until: Mono) -> Member {
         let told = GroupMember {
             id,
-            instance: ask.instance.map(String::into_boxed_str),
-            client_id: ask.client_id.into(),
-            client_host: ask.client_host.into(),
-            session_timeout_ms: ask.session_timeout_ms,
-            rebalance_timeout_ms: ask.rebalance_timeout_ms,
+            instance: request.instance.map(String::into_boxed_str),
+            client_id: request.client_id.into(),
+            client_host: request.client_host.into(),
+            session_timeout_ms: request.session_timeout_ms,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
             assignment: Bytes::new(),
-            protocols: owned(ask.protocols),
+            protocols: owned(request.protocols),
         };
         let mut member = Member::restored(told, alive_until);
         (member.joining, member.is_new) = (Some(call), true);
@@ -51,10 +51,10 @@ impl Member {
     }
 
     /// Takes over what it says when it joins again.
-    pub(super) fn update(&mut self, ask: JoinGroup) {
-        self.told.session_timeout_ms = ask.session_timeout_ms;
-        self.told.rebalance_timeout_ms = ask.rebalance_timeout_ms;
-        self.told.protocols = owned(ask.protocols);
+    pub(super) fn update(&mut self, request: JoinGroup) {
+        self.told.session_timeout_ms = request.session_timeout_ms;
+        self.told.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        self.told.protocols = owned(request.protocols);
     }
 
     /// It was heard of.

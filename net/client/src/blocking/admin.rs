@@ -1,7 +1,7 @@
 //! The blocking admin: topics, offsets, subscriptions and the node's state, one question at a time.
 
 use crate::blocking::driver::Driver;
-use crate::core::admin::{self, AdminEngine, Ask, Subscription, TopicDescription};
+use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescription};
 use crate::servers::Servers;
 use crate::settings::Settings;
 use flumen_model::{Offset, PartitionNumber, Result, ShardId, TopicId};
@@ -18,13 +18,13 @@ impl Admin {
         Ok(Admin { driver: Driver::new(servers, AdminEngine::new(settings)?) })
     }
 
-    fn ask<R: Request + Send + 'static>(&mut self, ask: Ask<R>) -> Result<R::Reply> {
+    fn call<R: Request + Send + 'static>(&mut self, request: AdminCall<R>) -> Result<R::Reply> {
         let now = self.driver.now();
-        let call = self.driver.engine().ask(ask, now);
-        let answer = self.driver.run(None, |engine, _| {
-            std::iter::from_fn(|| engine.next_answer()).find(|(answered, _)| *answered == call)
+        let call = self.driver.engine().call(request, now);
+        let response = self.driver.run(None, |engine, _| {
+            std::iter::from_fn(|| engine.next_response()).find(|(answered, _)| *answered == call)
         });
-        let (_, body) = answer.expect("without a limit the wait ends with an answer: calls have deadlines");
+        let (_, body) = response.expect("without a limit the wait ends with an answer: calls have deadlines");
         decode_reply::<R>(&body?)
     }
 
@@ -35,27 +35,27 @@ impl Admin {
         partitions: u32,
         settings: &[(&str, &str)],
     ) -> Result<TopicId> {
-        Ok(self.ask(admin::create_topic(name, partitions, settings))?.id)
+        Ok(self.call(admin::create_topic(name, partitions, settings))?.id)
     }
 
     /// Changes settings of a topic, all or none. An empty value goes back to the default.
     pub fn alter_topic(&mut self, name: &str, settings: &[(&str, &str)]) -> Result<()> {
-        self.ask(admin::alter_topic(name, settings)).map(drop)
+        self.call(admin::alter_topic(name, settings)).map(drop)
     }
 
     /// Deletes a topic and its records.
     pub fn delete_topic(&mut self, name: &str) -> Result<()> {
-        self.ask(admin::delete_topic(name)).map(drop)
+        self.call(admin::delete_topic(name)).map(drop)
     }
 
     /// All topics with their partitions and who owns each.
     pub fn list_topics(&mut self) -> Result<Vec<TopicMetadata>> {
-        Ok(self.ask(admin::metadata(&[]))?.topics)
+        Ok(self.call(admin::metadata(&[]))?.topics)
     }
 
     /// One topic with its partitions and who owns each.
     pub fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
-        admin::one_topic(name, self.ask(admin::metadata(&[name]))?)
+        admin::one_topic(name, self.call(admin::metadata(&[name]))?)
     }
 
     /// One topic with the state of its partitions.
@@ -63,7 +63,7 @@ impl Admin {
         let topic = self.topic(name)?;
         let mut raft_groups = Vec::new();
         for (shard, of_shard) in admin::raft_groups_by_shard(&topic) {
-            raft_groups.extend(self.ask(admin::describe(shard, of_shard))?.groups);
+            raft_groups.extend(self.call(admin::describe(shard, of_shard))?.groups);
         }
         admin::described(topic, raft_groups)
     }
@@ -71,30 +71,30 @@ impl Admin {
     /// How a queue's partitions stand, by number: how many records wait, are worked on, or are given up.
     pub fn describe_queue(&mut self, name: &str) -> Result<Vec<QueueDescription>> {
         let topic = self.topic(name)?;
-        Ok(self.ask(admin::describe_queues(&topic))?.queues)
+        Ok(self.call(admin::describe_queues(&topic))?.queues)
     }
 
     /// Deletes a partition's records below an offset. Returns the first that is left.
     pub fn trim(&mut self, topic: &str, partition: u32, before: Offset) -> Result<Offset> {
         let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::trim(topic, raft_group, before))?.log_start)
+        Ok(self.call(admin::trim(topic, raft_group, before))?.log_start)
     }
 
     /// The offset of a time, or of an end of a partition; none when no record is that late.
     pub fn offset(&mut self, topic: &str, partition: u32, of: OffsetOf) -> Result<Option<Offset>> {
         let raft_group = admin::raft_group_of(&self.topic(topic)?, PartitionNumber(partition))?;
-        Ok(self.ask(admin::list_offsets(topic, raft_group, of))?.offset)
+        Ok(self.call(admin::list_offsets(topic, raft_group, of))?.offset)
     }
 
     /// The names of all subscriptions.
     pub fn list_subscriptions(&mut self) -> Result<Vec<String>> {
-        Ok(self.ask(admin::list_subscriptions())?.names)
+        Ok(self.call(admin::list_subscriptions())?.names)
     }
 
     /// A subscription's positions.
     pub fn describe_subscription(&mut self, name: &str) -> Result<Subscription> {
-        let positions = self.ask(admin::fetch_offsets(name))?.positions;
-        let topics = self.ask(admin::metadata(&[]))?;
+        let positions = self.call(admin::fetch_offsets(name))?.positions;
+        let topics = self.call(admin::metadata(&[]))?;
         Ok(admin::named_offsets(name, &topics, positions))
     }
 
@@ -104,26 +104,26 @@ impl Admin {
         let metadata = self.topic(topic)?;
         let mut positions = Vec::new();
         for partition in &metadata.partitions {
-            let mut found = self.ask(admin::list_offsets(topic, partition.group, to))?.offset;
+            let mut found = self.call(admin::list_offsets(topic, partition.group, to))?.offset;
             if found.is_none() {
-                found = self.ask(admin::list_offsets(topic, partition.group, OffsetOf::Latest))?.offset;
+                found = self.call(admin::list_offsets(topic, partition.group, OffsetOf::Latest))?.offset;
             }
             positions.extend(found.map(|offset| admin::reset_position(partition, offset)));
         }
-        self.ask(admin::commit_offsets(name, positions)).map(drop)
+        self.call(admin::commit_offsets(name, positions)).map(drop)
     }
 
     /// Forgets a subscription and its positions.
     pub fn delete_subscription(&mut self, name: &str) -> Result<()> {
-        self.ask(admin::delete_subscription(name)).map(drop)
+        self.call(admin::delete_subscription(name)).map(drop)
     }
 
     /// The state of each shard, as JSON objects.
     pub fn status(&mut self) -> Result<Vec<String>> {
-        let first = self.ask(admin::status(ShardId(0)))?.json;
+        let first = self.call(admin::status(ShardId(0)))?.json;
         let mut all = vec![first];
         for shard in 1..self.driver.engine().shards() {
-            all.push(self.ask(admin::status(ShardId(shard)))?.json);
+            all.push(self.call(admin::status(ShardId(shard)))?.json);
         }
         Ok(all)
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A question.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask<R> {
+pub(crate) struct AdminCall<R> {
     request: R,
     route: Route,
     on_loss: OnLoss,
@@ -20,62 +20,66 @@ pub(crate) struct Ask<R> {
 
 const FIRST: Route = Route::Shard(ShardId(0));
 
-fn again<R: Request>(request: R, route: Route) -> Ask<R> {
-    Ask { request, route, on_loss: OnLoss::Again }
+fn idempotent<R: Request>(request: R, route: Route) -> AdminCall<R> {
+    AdminCall { request, route, on_loss: OnLoss::Again }
 }
 
 pub(crate) fn create_topic(
     name: &str,
     partitions: u32,
     settings: &[(&str, &str)],
-) -> Ask<CreateTopicRequest> {
+) -> AdminCall<CreateTopicRequest> {
     let request = CreateTopicRequest { name: name.to_string(), partitions, settings: owned(settings) };
-    Ask { request, route: FIRST, on_loss: OnLoss::Tell }
+    AdminCall { request, route: FIRST, on_loss: OnLoss::Tell }
 }
 
-pub(crate) fn delete_topic(name: &str) -> Ask<DeleteTopicRequest> {
-    Ask { request: DeleteTopicRequest { name: name.to_string() }, route: FIRST, on_loss: OnLoss::Tell }
+pub(crate) fn delete_topic(name: &str) -> AdminCall<DeleteTopicRequest> {
+    AdminCall { request: DeleteTopicRequest { name: name.to_string() }, route: FIRST, on_loss: OnLoss::Tell }
 }
 
-pub(crate) fn alter_topic(name: &str, settings: &[(&str, &str)]) -> Ask<AlterTopicRequest> {
-    again(AlterTopicRequest { name: name.to_string(), settings: owned(settings) }, FIRST)
+pub(crate) fn alter_topic(name: &str, settings: &[(&str, &str)]) -> AdminCall<AlterTopicRequest> {
+    idempotent(AlterTopicRequest { name: name.to_string(), settings: owned(settings) }, FIRST)
 }
 
 /// Of these topics; of all when there is none.
-pub(crate) fn metadata(topics: &[&str]) -> Ask<MetadataRequest> {
-    again(MetadataRequest { topics: topics.iter().map(|name| name.to_string()).collect() }, FIRST)
+pub(crate) fn metadata(topics: &[&str]) -> AdminCall<MetadataRequest> {
+    idempotent(MetadataRequest { topics: topics.iter().map(|name| name.to_string()).collect() }, FIRST)
 }
 
-pub(crate) fn trim(topic: &str, raft_group: RaftGroupId, before_offset: Offset) -> Ask<TrimRequest> {
-    again(TrimRequest { group: raft_group, before_offset }, owner(topic, raft_group))
+pub(crate) fn trim(topic: &str, raft_group: RaftGroupId, before_offset: Offset) -> AdminCall<TrimRequest> {
+    idempotent(TrimRequest { group: raft_group, before_offset }, owner(topic, raft_group))
 }
 
-pub(crate) fn list_offsets(topic: &str, raft_group: RaftGroupId, of: OffsetOf) -> Ask<ListOffsetsRequest> {
-    again(ListOffsetsRequest { group: raft_group, of }, owner(topic, raft_group))
+pub(crate) fn list_offsets(
+    topic: &str,
+    raft_group: RaftGroupId,
+    of: OffsetOf,
+) -> AdminCall<ListOffsetsRequest> {
+    idempotent(ListOffsetsRequest { group: raft_group, of }, owner(topic, raft_group))
 }
 
-pub(crate) fn describe(shard: ShardId, raft_groups: Vec<RaftGroupId>) -> Ask<DescribeRequest> {
-    again(DescribeRequest { groups: raft_groups }, Route::Shard(shard))
+pub(crate) fn describe(shard: ShardId, raft_groups: Vec<RaftGroupId>) -> AdminCall<DescribeRequest> {
+    idempotent(DescribeRequest { groups: raft_groups }, Route::Shard(shard))
 }
 
-pub(crate) fn status(shard: ShardId) -> Ask<StatusRequest> {
-    again(StatusRequest {}, Route::Shard(shard))
+pub(crate) fn status(shard: ShardId) -> AdminCall<StatusRequest> {
+    idempotent(StatusRequest {}, Route::Shard(shard))
 }
 
-pub(crate) fn list_subscriptions() -> Ask<ListSubscriptionsRequest> {
-    again(ListSubscriptionsRequest {}, FIRST)
+pub(crate) fn list_subscriptions() -> AdminCall<ListSubscriptionsRequest> {
+    idempotent(ListSubscriptionsRequest {}, FIRST)
 }
 
-pub(crate) fn fetch_offsets(name: &str) -> Ask<FetchPositionsRequest> {
-    again(FetchPositionsRequest { subscription: name.to_string() }, FIRST)
+pub(crate) fn fetch_offsets(name: &str) -> AdminCall<FetchPositionsRequest> {
+    idempotent(FetchPositionsRequest { subscription: name.to_string() }, FIRST)
 }
 
-pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> Ask<CommitPositionsRequest> {
-    again(CommitPositionsRequest { subscription: name.to_string(), positions }, FIRST)
+pub(crate) fn commit_offsets(name: &str, positions: Vec<Position>) -> AdminCall<CommitPositionsRequest> {
+    idempotent(CommitPositionsRequest { subscription: name.to_string(), positions }, FIRST)
 }
 
-pub(crate) fn delete_subscription(name: &str) -> Ask<DeleteSubscriptionRequest> {
-    Ask {
+pub(crate) fn delete_subscription(name: &str) -> AdminCall<DeleteSubscriptionRequest> {
+    AdminCall {
         request: DeleteSubscriptionRequest { subscription: name.to_string() },
         route: FIRST,
         on_loss: OnLoss::Tell,
@@ -83,9 +87,9 @@ pub(crate) fn delete_subscription(name: &str) -> Ask<DeleteSubscriptionRequest> 
 }
 
 /// How partitions of queues stand.
-pub(crate) fn describe_queues(topic: &TopicMetadata) -> Ask<DescribeQueuesRequest> {
+pub(crate) fn describe_queues(topic: &TopicMetadata) -> AdminCall<DescribeQueuesRequest> {
     let raft_groups = topic.partitions.iter().map(|partition| partition.group).collect();
-    again(DescribeQueuesRequest { groups: raft_groups }, FIRST)
+    idempotent(DescribeQueuesRequest { groups: raft_groups }, FIRST)
 }
 
 /// What a worker says of records that it has: it may be said again.
@@ -94,8 +98,8 @@ pub(crate) fn acknowledge(
     raft_group: RaftGroupId,
     worker: u64,
     settlements: Vec<Settlement>,
-) -> Ask<SettleRequest> {
-    again(SettleRequest { group: raft_group, worker, settlements }, owner(queue, raft_group))
+) -> AdminCall<SettleRequest> {
+    idempotent(SettleRequest { group: raft_group, worker, settlements }, owner(queue, raft_group))
 }
 
 fn owner(topic: &str, raft_group: RaftGroupId) -> Route {
@@ -110,13 +114,13 @@ fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
 #[derive(Debug)]
 pub struct AdminEngine {
     session: Session,
-    answers: VecDeque<(CallId, Result<Bytes>)>,
+    responses: VecDeque<(CallId, Result<Bytes>)>,
 }
 
 impl AdminEngine {
     /// An engine that was asked nothing.
     pub fn new(settings: Settings) -> Result<AdminEngine> {
-        Ok(AdminEngine { session: Session::new(settings)?, answers: VecDeque::new() })
+        Ok(AdminEngine { session: Session::new(settings)?, responses: VecDeque::new() })
     }
 
     /// How many shards the node has; 0 before the first answer.
@@ -124,12 +128,12 @@ impl AdminEngine {
         self.session.shards()
     }
 
-    pub(crate) fn ask<R: Request + Send + 'static>(&mut self, ask: Ask<R>, now: Moment) -> CallId {
-        self.session.call(ask.request, ask.route, ask.on_loss, now)
+    pub(crate) fn call<R: Request + Send + 'static>(&mut self, call: AdminCall<R>, now: Moment) -> CallId {
+        self.session.call(call.request, call.route, call.on_loss, now)
     }
 
-    pub(crate) fn next_answer(&mut self) -> Option<(CallId, Result<Bytes>)> {
-        self.answers.pop_front()
+    pub(crate) fn next_response(&mut self) -> Option<(CallId, Result<Bytes>)> {
+        self.responses.pop_front()
     }
 }
 
@@ -141,8 +145,8 @@ impl Engine for AdminEngine {
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
             // An admin has nothing else under way; fresh routes let calls go by themselves.
-            if let Notice::Answered { call, result } = notice {
-                self.answers.push_back((call, result));
+            if let Notice::CallCompleted { call, result } = notice {
+                self.responses.push_back((call, result));
             }
         }
         self.session.routes().forget_absent();

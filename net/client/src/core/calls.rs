@@ -3,7 +3,7 @@
 
 use crate::core::chance::{Backoff, Chance};
 use crate::core::connection::Connection;
-use crate::core::link::Place;
+use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::settings::Settings;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl fmt::Debug for Call {
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     calls: BTreeMap<CallId, Call>,
-    flights: BTreeMap<(Place, u32), CallId>,
+    flights: BTreeMap<(Endpoint, u32), CallId>,
     last: u64,
 }
 
@@ -124,7 +124,7 @@ impl Calls {
     }
 
     /// Sends a call. An error is the caller's: the request is too large.
-    pub(crate) fn send(&mut self, id: CallId, place: Place, connection: &mut Connection) -> Result<()> {
+    pub(crate) fn send(&mut self, id: CallId, place: Endpoint, connection: &mut Connection) -> Result<()> {
         let call = self.calls.get_mut(&id).expect("a due call is there");
         match (call.send)(connection) {
             Ok(correlation) => {
@@ -142,7 +142,7 @@ impl Calls {
     /// An answer came.
     pub(crate) fn answered(
         &mut self,
-        place: Place,
+        place: Endpoint,
         correlation: u32,
         body: &Bytes,
         now: Moment,
@@ -167,7 +167,7 @@ impl Calls {
     /// A link went down. Tells the calls that end with it.
     pub(crate) fn lost(
         &mut self,
-        place: Place,
+        place: Endpoint,
         error: &Error,
         now: Moment,
         chance: &mut Chance,

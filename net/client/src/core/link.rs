@@ -14,24 +14,24 @@ pub struct SocketId(pub u64);
 
 /// A shard of a node, as links are named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Place {
+pub(crate) struct Endpoint {
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
 }
 
 /// The node that is asked, whichever that is.
-pub(crate) const ASKED: NodeId = NodeId(0);
+pub(crate) const BOOTSTRAP: NodeId = NodeId(0);
 
-impl Place {
+impl Endpoint {
     /// A shard of the node that is asked.
-    pub(crate) fn asked(shard: ShardId) -> Place {
-        Place { node: ASKED, shard }
+    pub(crate) fn bootstrap(shard: ShardId) -> Endpoint {
+        Endpoint { node: BOOTSTRAP, shard }
     }
 }
 
 /// A socket that stands or is being opened.
 #[derive(Debug)]
-pub(crate) struct Live {
+pub(crate) struct OpenSocket {
     pub(crate) socket: SocketId,
     /// Where it leads, if anybody has said so.
     pub(crate) address: Option<Arc<str>>,
@@ -40,15 +40,15 @@ pub(crate) struct Live {
     /// The handshake is done.
     pub(crate) up: bool,
     /// When it began, and later when something was last heard while something was due.
-    pub(crate) heard: Moment,
+    pub(crate) last_activity: Moment,
     /// Something came that is not looked at yet.
-    pub(crate) fresh: bool,
+    pub(crate) has_unread: bool,
 }
 
 /// The way to one shard.
 #[derive(Debug)]
 pub(crate) struct Link {
-    pub(crate) live: Option<Live>,
+    pub(crate) live: Option<OpenSocket>,
     /// Somebody has something to send over it.
     wanted: bool,
     not_before: Moment,
@@ -72,7 +72,7 @@ impl Link {
     }
 
     /// Why the link is down, while it is needed.
-    pub(crate) fn obstacle(&self) -> Option<&Error> {
+    pub(crate) fn blocking_error(&self) -> Option<&Error> {
         self.last_error.as_ref().filter(|_| self.wanted)
     }
 
@@ -83,7 +83,14 @@ impl Link {
 
     /// A socket is being opened.
     pub(crate) fn connecting(&mut self, socket: SocketId, address: Option<Arc<str>>, now: Moment) {
-        self.live = Some(Live { socket, address, connection: None, up: false, heard: now, fresh: false });
+        self.live = Some(OpenSocket {
+            socket,
+            address,
+            connection: None,
+            up: false,
+            last_activity: now,
+            has_unread: false,
+        });
     }
 
     /// The connection, if there is one.
@@ -101,7 +108,7 @@ impl Link {
         let live = self.live.as_mut().filter(|live| live.up)?;
         let connection = live.connection.as_mut()?;
         if connection.in_flight() == 0 {
-            live.heard = now;
+            live.last_activity = now;
         }
         Some(connection)
     }
@@ -129,7 +136,7 @@ impl Link {
     /// Looks at the clock: asks a silent server whether it is there, and says when it is given up.
     pub(crate) fn check_time(&mut self, now: Moment, settings: &Settings) -> Option<Error> {
         let live = self.live.as_mut()?;
-        let silent = live.heard.until(now);
+        let silent = live.last_activity.until(now);
         if !live.up {
             let late = silent >= settings.connect_timeout;
             return late.then(|| timed_out("the connection was not there", settings.connect_timeout));
@@ -140,7 +147,7 @@ impl Link {
             return late.then(|| timed_out("the node answered nothing", settings.request_timeout));
         }
         if silent >= settings.request_timeout / 2 {
-            live.heard = now;
+            live.last_activity = now;
             connection.send(&PingRequest {}).expect("a ping is far below the frame limit");
         }
         None
@@ -154,7 +161,7 @@ impl Link {
             Some(_) if live.up => settings.request_timeout,
             _ => settings.connect_timeout,
         };
-        Some(live.heard.plus(wait))
+        Some(live.last_activity.plus(wait))
     }
 }
 

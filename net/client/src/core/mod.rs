@@ -3,7 +3,7 @@
 
 pub mod admin;
 mod agenda;
-mod asked;
+mod bootstrap;
 pub(crate) mod calls;
 mod chance;
 pub mod connection;

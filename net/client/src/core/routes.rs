@@ -1,7 +1,7 @@
 //! What the client knows of topics, and where their partitions are led. Asks only for topics that somebody wants, and never
 //! gives a leader up for an older one. Knows nothing of connections: the session fetches.
 
-use crate::core::link::{ASKED, Place};
+use crate::core::link::{BOOTSTRAP, Endpoint};
 use crate::core::moment::Moment;
 use flumen_model::{Code, Error, NodeId, PartitionNumber, RaftGroupId, ShardId, TopicId};
 use flumen_wire::{Leader, MetadataReply, NodeRoute, RoutesReply};
@@ -34,42 +34,42 @@ pub(crate) enum Lookup<'a> {
     /// The node has just said that there is none.
     Absent,
     /// It was not asked for yet; now it is.
-    Asked,
+    Pending,
 }
 
 /// Where a partition is led.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Home {
-    place: Option<Place>,
+struct KnownLeader {
+    place: Option<Endpoint>,
     epoch: u32,
 }
 
-impl Home {
-    fn of(leader: &Leader) -> Home {
-        let place = leader.node.map(|node| Place { node, shard: leader.shard });
-        Home { place, epoch: leader.epoch }
+impl KnownLeader {
+    fn of(leader: &Leader) -> KnownLeader {
+        let place = leader.node.map(|node| Endpoint { node, shard: leader.shard });
+        KnownLeader { place, epoch: leader.epoch }
     }
 
     /// What holds when this was known and that is told. A node that lags behind, or is cut off, names older leaders or none.
-    fn or_newer(self, told: Home) -> Home {
-        let passes_on = told.place.is_some_and(|place| place.node == ASKED);
-        let is_older = told.place.is_none() || told.epoch < self.epoch;
-        if self.place.is_some() && is_older && !passes_on { self } else { told }
+    fn or_newer(self, update: KnownLeader) -> KnownLeader {
+        let is_proxy = update.place.is_some_and(|place| place.node == BOOTSTRAP);
+        let is_older = update.place.is_none() || update.epoch < self.epoch;
+        if self.place.is_some() && is_older && !is_proxy { self } else { update }
     }
 }
 
 /// What a node says of topics, in whatever version.
 #[derive(Debug)]
-pub(crate) struct Told {
-    asked: Option<NodeId>,
+pub(crate) struct MetadataUpdate {
+    source: Option<NodeId>,
     nodes: BTreeMap<NodeId, Arc<str>>,
-    topics: Vec<(Topic, Vec<Home>)>,
+    topics: Vec<(Topic, Vec<KnownLeader>)>,
 }
 
-impl Told {
+impl MetadataUpdate {
     /// The node that has told it, if it has a number.
-    pub(crate) fn by(&self) -> Option<NodeId> {
-        self.asked
+    pub(crate) fn source(&self) -> Option<NodeId> {
+        self.source
     }
 
     /// Where nodes listen.
@@ -78,32 +78,32 @@ impl Told {
     }
 }
 
-impl From<MetadataReply> for Told {
+impl From<MetadataReply> for MetadataUpdate {
     /// To clients of version 1 the node that is asked has every partition.
-    fn from(reply: MetadataReply) -> Told {
+    fn from(reply: MetadataReply) -> MetadataUpdate {
         let topics = reply.topics.into_iter().map(|topic| {
-            let home = |shard| Home { place: Some(Place::asked(shard)), epoch: 0 };
-            let homes = topic.partitions.iter().map(|partition| home(partition.shard)).collect();
+            let known = |shard| KnownLeader { place: Some(Endpoint::bootstrap(shard)), epoch: 0 };
+            let leaders = topic.partitions.iter().map(|partition| known(partition.shard)).collect();
             let partitions = topic.partitions.iter().map(|partition| partition.group).collect();
-            (Topic { name: topic.name.into(), id: topic.id, partitions }, homes)
+            (Topic { name: topic.name.into(), id: topic.id, partitions }, leaders)
         });
-        Told { asked: None, nodes: BTreeMap::new(), topics: topics.collect() }
+        MetadataUpdate { source: None, nodes: BTreeMap::new(), topics: topics.collect() }
     }
 }
 
-impl From<RoutesReply> for Told {
-    fn from(reply: RoutesReply) -> Told {
+impl From<RoutesReply> for MetadataUpdate {
+    fn from(reply: RoutesReply) -> MetadataUpdate {
         let address = |NodeRoute { node, host, port }: NodeRoute| match host.contains(':') {
             true => (node, format!("[{host}]:{port}").into()),
             false => (node, format!("{host}:{port}").into()),
         };
         let topics = reply.topics.into_iter().map(|topic| {
-            let homes = topic.partitions.iter().map(Home::of).collect();
+            let leaders = topic.partitions.iter().map(KnownLeader::of).collect();
             let partitions = topic.partitions.iter().map(|leader| leader.group).collect();
-            (Topic { name: topic.name.into(), id: topic.id, partitions }, homes)
+            (Topic { name: topic.name.into(), id: topic.id, partitions }, leaders)
         });
         let nodes = reply.nodes.into_iter().map(address).collect();
-        Told { asked: Some(reply.node), nodes, topics: topics.collect() }
+        MetadataUpdate { source: Some(reply.node), nodes, topics: topics.collect() }
     }
 }
 
@@ -113,11 +113,11 @@ pub(crate) struct Routes {
     topics: BTreeMap<Arc<str>, Topic>,
     absent: BTreeSet<Arc<str>>,
     interest: BTreeSet<Arc<str>>,
-    homes: BTreeMap<RaftGroupId, Home>,
+    leaders: BTreeMap<RaftGroupId, KnownLeader>,
     /// Where nodes listen; nothing of one that is alone.
     nodes: BTreeMap<NodeId, Arc<str>>,
     /// The number of the node that is asked.
-    asked: Option<NodeId>,
+    bootstrap_node: Option<NodeId>,
     /// The leaders of the last answer.
     named: BTreeSet<NodeId>,
     /// The partitions for which the node that is asked has named no leader.
@@ -127,11 +127,11 @@ pub(crate) struct Routes {
     /// Something may be wrong.
     stale: bool,
     /// Something is missing.
-    lacks: bool,
+    is_incomplete: bool,
     /// No refresh before this, so that errors do not flood the node with them.
     not_before: Moment,
     /// None for what is missing before this.
-    lacks_not_before: Moment,
+    incomplete_not_before: Moment,
 }
 
 impl Routes {
@@ -142,8 +142,8 @@ impl Routes {
         }
         if !self.topics.contains_key(name) {
             self.interest.insert(name.into());
-            self.lacks = true;
-            return Lookup::Asked;
+            self.is_incomplete = true;
+            return Lookup::Pending;
         }
         Lookup::Known(&self.topics[name])
     }
@@ -155,16 +155,16 @@ impl Routes {
 
     /// Whether a group belongs to a topic that is known.
     pub(crate) fn has(&self, raft_group: RaftGroupId) -> bool {
-        self.homes.contains_key(&raft_group)
+        self.leaders.contains_key(&raft_group)
     }
 
     /// Where a group is led, as links name it. The node that is asked is reached over the connection on which it was asked, and
     /// so is one that has told nobody where it listens.
-    pub(crate) fn place(&self, raft_group: RaftGroupId) -> Option<Place> {
-        let place = self.homes.get(&raft_group)?.place?;
-        let is_asked = self.asked == Some(place.node) && place.shard == ShardId(0);
+    pub(crate) fn endpoint(&self, raft_group: RaftGroupId) -> Option<Endpoint> {
+        let place = self.leaders.get(&raft_group)?.place?;
+        let is_asked = self.bootstrap_node == Some(place.node) && place.shard == ShardId(0);
         let is_known = self.nodes.contains_key(&place.node);
-        Some(if is_asked || !is_known { Place::asked(place.shard) } else { place })
+        Some(if is_asked || !is_known { Endpoint::bootstrap(place.shard) } else { place })
     }
 
     /// Where a node listens, if it has said so.
@@ -178,8 +178,8 @@ impl Routes {
     }
 
     /// Whether the node that is asked serves a wanted partition, according to its last response.
-    pub(crate) fn asked_node_leads(&self) -> bool {
-        self.is_named(self.asked.unwrap_or(ASKED))
+    pub(crate) fn bootstrap_node_leads(&self) -> bool {
+        self.is_named(self.bootstrap_node.unwrap_or(BOOTSTRAP))
     }
 
     /// A wanted partition for which the node that is asked knows no leader.
@@ -197,36 +197,37 @@ impl Routes {
     }
 
     /// An answer showed that something is wrong here.
-    pub(crate) fn distrust(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.stale = true;
     }
 
     /// A node does not answer: what is told next of its partitions holds, also by a node that knows no epochs.
     pub(crate) fn lost(&mut self, node: NodeId) {
-        let led = self.homes.values_mut().filter(|home| home.place.is_some_and(|place| place.node == node));
-        led.for_each(|home| home.epoch = 0);
+        let led =
+            self.leaders.values_mut().filter(|known| known.place.is_some_and(|place| place.node == node));
+        led.for_each(|known| known.epoch = 0);
         self.stale = true;
     }
 
     /// Another node is asked from now on.
-    pub(crate) fn leave(&mut self) {
-        self.asked = None;
+    pub(crate) fn change_bootstrap_node(&mut self) {
+        self.bootstrap_node = None;
         self.stale = true;
     }
 
     /// The node that is asked passes on what is for others.
-    pub(crate) fn stay_with_asked(&mut self) {
+    pub(crate) fn use_proxy(&mut self) {
         self.nodes.clear();
-        self.leave();
+        self.change_bootstrap_node();
     }
 
     /// Another node answers now, with other data: nothing holds any more.
     pub(crate) fn forget_all(&mut self) {
         self.topics.clear();
-        self.homes.clear();
+        self.leaders.clear();
         self.absent.clear();
-        self.stay_with_asked();
-        self.lacks = true;
+        self.use_proxy();
+        self.is_incomplete = true;
     }
 
     /// Names that the next refresh must ask for; none while none is due.
@@ -237,8 +238,8 @@ impl Routes {
 
     /// When a refresh will be due.
     pub(crate) fn due_at(&self) -> Option<Moment> {
-        let at = match (self.lacks, self.stale) {
-            (true, _) => self.lacks_not_before,
+        let at = match (self.is_incomplete, self.stale) {
+            (true, _) => self.incomplete_not_before,
             (false, true) => self.not_before,
             (false, false) => return None,
         };
@@ -247,26 +248,26 @@ impl Routes {
 
     /// A refresh is under way; the next comes not before `next`, one for what is missing not before `soon`.
     pub(crate) fn refreshing(&mut self, soon: Moment, next: Moment) {
-        (self.stale, self.lacks) = (false, false);
-        (self.lacks_not_before, self.not_before) = (soon, next);
+        (self.stale, self.is_incomplete) = (false, false);
+        (self.incomplete_not_before, self.not_before) = (soon, next);
     }
 
     /// The refresh failed; the next comes not before `next`.
     pub(crate) fn refresh_failed(&mut self, next: Moment) {
         self.stale = true;
-        (self.lacks_not_before, self.not_before) = (next, next);
+        (self.incomplete_not_before, self.not_before) = (next, next);
     }
 
     /// Takes over the answer to a refresh that asked for `asked`. A topic that the node may create a moment later is
     /// asked for again by whoever wants it then.
-    pub(crate) fn learn(&mut self, asked: &[String], told: Told) {
-        self.topics.retain(|name, _| !asked.iter().any(|one| **one == **name));
+    pub(crate) fn learn(&mut self, requested: &[String], update: MetadataUpdate) {
+        self.topics.retain(|name, _| !requested.iter().any(|one| **one == **name));
         let mut fresh = BTreeMap::new();
-        for (topic, homes) in told.topics {
-            fresh.extend(topic.partitions.iter().copied().zip(homes));
+        for (topic, leaders) in update.topics {
+            fresh.extend(topic.partitions.iter().copied().zip(leaders));
             self.topics.insert(topic.name.clone(), topic);
         }
-        for name in asked {
+        for name in requested {
             if !self.topics.contains_key(name.as_str()) {
                 self.interest.remove(name.as_str());
                 self.absent.insert(name.as_str().into());
@@ -279,26 +280,26 @@ impl Routes {
             .map(|(raft_group, _)| *raft_group)
             .collect();
         self.describe_missing_leader();
-        let known = std::mem::take(&mut self.homes);
+        let known = std::mem::take(&mut self.leaders);
         for raft_group in self.topics.values().flat_map(|topic| &topic.partitions) {
             let before = known.get(raft_group).copied().unwrap_or_default();
-            let home = fresh.get(raft_group).map_or(before, |told| before.or_newer(*told));
-            self.homes.insert(*raft_group, home);
+            let home = fresh.get(raft_group).map_or(before, |update| before.or_newer(*update));
+            self.leaders.insert(*raft_group, home);
         }
-        (self.asked, self.nodes) = (told.asked, told.nodes);
+        (self.bootstrap_node, self.nodes) = (update.source, update.nodes);
     }
 
     /// Takes over new leaders. False when nothing is new.
-    pub(crate) fn lead(&mut self, leaders: &[Leader]) -> bool {
+    pub(crate) fn update_leaders(&mut self, leaders: &[Leader]) -> bool {
         let (mut is_new, leaderless) = (false, self.leaderless.len());
         for leader in leaders {
             if let Some(node) = leader.node.filter(|_| self.leaderless.remove(&leader.group)) {
                 self.named.insert(node);
             }
-            let Some(home) = self.homes.get_mut(&leader.group) else { continue };
-            let now = home.or_newer(Home::of(leader));
-            is_new |= now != *home;
-            *home = now;
+            let Some(known) = self.leaders.get_mut(&leader.group) else { continue };
+            let now = known.or_newer(KnownLeader::of(leader));
+            is_new |= now != *known;
+            *known = now;
             // It may have come since it was asked where the nodes are.
             self.stale |=
                 leader.node.is_some_and(|node| !self.nodes.is_empty() && !self.nodes.contains_key(&node));
@@ -322,7 +323,7 @@ mod tests {
 
     const RAFT_GROUP: RaftGroupId = RaftGroupId(16);
 
-    fn reply(names: &[(&str, u64, u16)]) -> Told {
+    fn reply(names: &[(&str, u64, u16)]) -> MetadataUpdate {
         let topic = |&(name, raft_group, shard): &(&str, u64, u16)| TopicMetadata {
             name: name.to_string(),
             id: TopicId::from_random(u128::from(raft_group)),
@@ -342,31 +343,31 @@ mod tests {
     }
 
     /// What node 1 of three says.
-    fn told(leader: Leader) -> Told {
+    fn update(leader: Leader) -> MetadataUpdate {
         let route = |node| NodeRoute { node: NodeId(node), host: format!("::{node}"), port: 9644 };
         let topic = TopicRoutes { name: "a".into(), id: TopicId::from_random(1), partitions: vec![leader] };
         RoutesReply { node: NodeId(1), nodes: (1..=3).map(route).collect(), topics: vec![topic] }.into()
     }
 
-    fn asked_for(told: Told) -> Routes {
+    fn asked_for(update: MetadataUpdate) -> Routes {
         let mut routes = Routes::default();
         routes.topic("a");
-        routes.learn(&["a".to_string()], told);
+        routes.learn(&["a".to_string()], update);
         routes
     }
 
     #[test]
     fn a_topic_is_asked_for_once_and_then_known() {
         let mut routes = Routes::default();
-        assert!(matches!(routes.topic("a"), Lookup::Asked));
-        let asked = routes.due(Moment::default()).unwrap();
+        assert!(matches!(routes.topic("a"), Lookup::Pending));
+        let requested = routes.due(Moment::default()).unwrap();
         routes.refreshing(Moment::default(), Moment::default());
-        assert_eq!((asked.as_slice(), routes.due(Moment::default())), (&["a".to_string()][..], None));
-        routes.learn(&asked, reply(&[("a", 16, 1)]));
+        assert_eq!((requested.as_slice(), routes.due(Moment::default())), (&["a".to_string()][..], None));
+        routes.learn(&requested, reply(&[("a", 16, 1)]));
         assert!(
             matches!(routes.topic("a"), Lookup::Known(topic) if topic.raft_group(PartitionNumber(0)) == Some(RAFT_GROUP))
         );
-        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(1))));
+        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(1))));
     }
 
     #[test]
@@ -374,46 +375,46 @@ mod tests {
         let mut routes = asked_for(reply(&[]));
         assert!(matches!(routes.topic("a"), Lookup::Absent));
         routes.forget_absent();
-        assert!(matches!(routes.topic("a"), Lookup::Asked));
+        assert!(matches!(routes.topic("a"), Lookup::Pending));
     }
 
     #[test]
     fn a_deleted_topic_takes_its_routes_along() {
         let mut routes = asked_for(reply(&[("a", 16, 1)]));
         routes.learn(&["a".to_string()], reply(&[]));
-        assert_eq!((routes.place(RAFT_GROUP), routes.has(RAFT_GROUP)), (None, false));
+        assert_eq!((routes.endpoint(RAFT_GROUP), routes.has(RAFT_GROUP)), (None, false));
     }
 
     #[test]
     fn a_leader_never_gives_way_to_an_older_one_or_to_none() {
-        let mut routes = asked_for(told(leader(2, 1, 5)));
-        let second = Some(Place { node: NodeId(2), shard: ShardId(1) });
+        let mut routes = asked_for(update(leader(2, 1, 5)));
+        let second = Some(Endpoint { node: NodeId(2), shard: ShardId(1) });
         for old in [leader(3, 0, 4), leader(0, 0, 9)] {
-            assert!(!routes.lead(std::slice::from_ref(&old)));
-            routes.learn(&["a".to_string()], told(old));
-            assert_eq!(routes.place(RAFT_GROUP), second);
+            assert!(!routes.update_leaders(std::slice::from_ref(&old)));
+            routes.learn(&["a".to_string()], update(old));
+            assert_eq!(routes.endpoint(RAFT_GROUP), second);
         }
-        assert!(routes.lead(&[leader(3, 0, 6)]));
-        assert_eq!(routes.place(RAFT_GROUP), Some(Place { node: NodeId(3), shard: ShardId(0) }));
+        assert!(routes.update_leaders(&[leader(3, 0, 6)]));
+        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint { node: NodeId(3), shard: ShardId(0) }));
         assert_eq!(routes.address(NodeId(3)).as_deref(), Some("[::3]:9644"));
     }
 
     #[test]
     fn when_a_leader_is_lost_whoever_is_named_next_is_tried() {
-        let mut routes = asked_for(told(leader(2, 1, 5)));
+        let mut routes = asked_for(update(leader(2, 1, 5)));
         routes.lost(NodeId(3));
-        assert!(!routes.lead(&[leader(3, 0, 0)]));
+        assert!(!routes.update_leaders(&[leader(3, 0, 0)]));
         routes.lost(NodeId(2));
-        assert!(routes.lead(&[leader(3, 0, 0)]), "a node without a replica knows no epoch");
+        assert!(routes.update_leaders(&[leader(3, 0, 0)]), "a node without a replica knows no epoch");
     }
 
     #[test]
     fn the_node_that_is_asked_needs_no_second_connection() {
-        let mut routes = asked_for(told(leader(1, 0, 5)));
-        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(0))));
-        routes.leave();
-        assert_eq!(routes.place(RAFT_GROUP), Some(Place { node: NodeId(1), shard: ShardId(0) }));
-        routes.stay_with_asked();
-        assert_eq!(routes.place(RAFT_GROUP), Some(Place::asked(ShardId(0))), "it passes on");
+        let mut routes = asked_for(update(leader(1, 0, 5)));
+        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(0))));
+        routes.change_bootstrap_node();
+        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint { node: NodeId(1), shard: ShardId(0) }));
+        routes.use_proxy();
+        assert_eq!(routes.endpoint(RAFT_GROUP), Some(Endpoint::bootstrap(ShardId(0))), "it passes on");
     }
 }

@@ -2,15 +2,15 @@
 //! refreshed when they prove wrong, and calls. One node is asked; records go straight to the leaders that it names. The face
 //! opens sockets and moves bytes when it is told to. Never knows what a batch or a subscription is for.
 
-use crate::core::asked::Asked;
+use crate::core::bootstrap::BootstrapNodes;
 use crate::core::calls::{CallId, Calls, OnLoss, Route, Verdict, is_passing};
 use crate::core::chance::Chance;
 use crate::core::connection::{Connection, Event};
 pub use crate::core::link::SocketId;
-use crate::core::link::{ASKED, Link, Place};
+use crate::core::link::{BOOTSTRAP, Endpoint, Link};
 use crate::core::moment::{Moment, earlier};
 use crate::core::outgoing::Outgoing;
-use crate::core::routes::{Routes, Told};
+use crate::core::routes::{MetadataUpdate, Routes};
 use crate::core::stall::{Obstacle, Stall};
 use crate::servers::Servers;
 use crate::settings::Settings;
@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 /// A leader that was never reached, and that the others still name after so long, is there, but hidden from this client. A new one
 /// is elected in less.
-const HIDDEN_AFTER: Duration = Duration::from_secs(3);
+const PROXY_FALLBACK_AFTER: Duration = Duration::from_secs(3);
 
 /// What an engine must know.
 #[derive(Debug)]
@@ -36,15 +36,15 @@ pub(crate) enum Notice {
     /// A connection stands that did not.
     Up,
     /// The connection is lost with all that was in flight on it.
-    Down(Place),
+    Down(Endpoint),
     /// The node wants no connection from this client, or is none: trying again does not help.
     Refused(Error),
     /// The routes are new.
     Routes,
     /// The answer to a batch.
-    Appended { place: Place, correlation: u32, result: Result<ProduceReply> },
+    Appended { place: Endpoint, correlation: u32, result: Result<ProduceReply> },
     /// The answer to an engine's own request.
-    Reply { place: Place, correlation: u32, body: Bytes },
+    Reply { place: Endpoint, correlation: u32, body: Bytes },
     /// Batches of a subscription.
     Push { handle: u32, push: Push },
     /// A subscription continues at this offset: the records before it no longer exist.
@@ -52,7 +52,7 @@ pub(crate) enum Notice {
     /// The end of a subscription.
     PushEnd { handle: u32, error: Error },
     /// The answer to a call.
-    Answered { call: CallId, result: Result<Bytes> },
+    CallCompleted { call: CallId, result: Result<Bytes> },
 }
 
 /// The state that all clients have.
@@ -60,17 +60,17 @@ pub(crate) enum Notice {
 pub struct Session {
     settings: Settings,
     chance: Chance,
-    asked: Asked,
-    links: BTreeMap<Place, Link>,
+    bootstrap: BootstrapNodes,
+    links: BTreeMap<Endpoint, Link>,
     last_socket: u64,
     /// Sockets that the core gave up; the face closes them.
-    given_up: Vec<SocketId>,
+    to_close: Vec<SocketId>,
     routes: Routes,
     /// Nodes that were reached, and since when others were not.
     reached: BTreeSet<NodeId>,
     missed: BTreeMap<NodeId, Moment>,
     /// Leaders are hidden from this client: it leaves them to the node that it asks.
-    leaves_leaders: bool,
+    uses_proxy: bool,
     /// The refresh under way and the names that it asked for.
     refresh: Option<(CallId, Vec<String>)>,
     calls: Calls,
@@ -93,14 +93,14 @@ impl Session {
         Ok(Session {
             settings,
             chance,
-            asked: Asked::default(),
+            bootstrap: BootstrapNodes::default(),
             links: BTreeMap::new(),
             last_socket: 0,
-            given_up: Vec::new(),
+            to_close: Vec::new(),
             routes: Routes::default(),
             reached: BTreeSet::new(),
             missed: BTreeMap::new(),
-            leaves_leaders: false,
+            uses_proxy: false,
             refresh: None,
             calls: Calls::default(),
             batch_error: None,
@@ -118,7 +118,7 @@ impl Session {
 
     /// The nodes that may be asked, in this order. A session that is told none leaves it to its face where sockets lead.
     pub fn set_servers(&mut self, servers: &Servers) {
-        self.asked.set(servers.addresses());
+        self.bootstrap.set(servers.addresses());
     }
 
     /// How many shards the node that is asked has; 0 before the first handshake.
@@ -141,7 +141,7 @@ impl Session {
         let (place, link) = self.links.iter_mut().find(|(_, link)| link.is_due(now))?;
         self.last_socket += 1;
         let socket = SocketId(self.last_socket);
-        let address = self.routes.address(place.node).or_else(|| self.asked.address());
+        let address = self.routes.address(place.node).or_else(|| self.bootstrap.address());
         link.connecting(socket, address, now);
         Some((socket, place.shard))
     }
@@ -155,13 +155,13 @@ impl Session {
     pub fn connected(&mut self, socket: SocketId, now: Moment) -> bool {
         let Some(place) = self.place_of(socket) else { return false };
         let (id, shard) = (&self.settings.client_id, Some(place.shard));
-        let opened = Connection::open_with_skips(match self.leaves_leaders {
+        let opened = Connection::open_with_skips(match self.uses_proxy {
             true => HelloRequest::new(id, shard),
             false => HelloRequest::following(id, shard),
         });
         let live = self.live_mut(place);
         live.connection = Some(opened.expect("the client id was checked at the start"));
-        live.heard = now;
+        live.last_activity = now;
         true
     }
 
@@ -188,14 +188,14 @@ impl Session {
         let live = self.live_mut(place);
         if let Some(connection) = &mut live.connection {
             connection.received(bytes);
-            live.heard = now;
-            live.fresh = true;
+            live.last_activity = now;
+            live.has_unread = true;
         }
     }
 
     /// A socket that the core has given up and the face must close.
     pub fn next_given_up(&mut self) -> Option<SocketId> {
-        self.given_up.pop()
+        self.to_close.pop()
     }
 
     fn connection(&mut self, socket: SocketId) -> Option<&mut Connection> {
@@ -203,12 +203,12 @@ impl Session {
         self.live_mut(place).connection.as_mut()
     }
 
-    fn place_of(&self, socket: SocketId) -> Option<Place> {
+    fn place_of(&self, socket: SocketId) -> Option<Endpoint> {
         let has = |link: &Link| link.live.as_ref().is_some_and(|live| live.socket == socket);
         self.links.iter().find(|(_, link)| has(link)).map(|(place, _)| *place)
     }
 
-    fn live_mut(&mut self, place: Place) -> &mut crate::core::link::Live {
+    fn live_mut(&mut self, place: Endpoint) -> &mut crate::core::link::OpenSocket {
         let link = self.links.get_mut(&place).expect("the place of a socket has a link");
         link.live.as_mut().expect("the link of a socket is live")
     }
@@ -216,7 +216,7 @@ impl Session {
     // What the engines do.
 
     /// The connection to a shard for a request. Opens it when it is not there: then `Up` will tell.
-    pub(crate) fn link(&mut self, place: Place, now: Moment) -> Option<&mut Connection> {
+    pub(crate) fn link(&mut self, place: Endpoint, now: Moment) -> Option<&mut Connection> {
         let settings = &self.settings;
         let link = self.links.entry(place).or_insert_with(|| Link::new(settings));
         link.want();
@@ -248,10 +248,10 @@ impl Session {
 
     /// Why nothing gets through to a shard of the node that is asked, if so.
     pub fn trouble(&self, shard: ShardId) -> Option<&Error> {
-        self.trouble_at(Place::asked(shard))
+        self.trouble_at(Endpoint::bootstrap(shard))
     }
 
-    pub(crate) fn trouble_at(&self, place: Place) -> Option<&Error> {
+    pub(crate) fn trouble_at(&self, place: Endpoint) -> Option<&Error> {
         self.links.get(&place)?.last_error.as_ref()
     }
 
@@ -261,12 +261,12 @@ impl Session {
     }
 
     /// The best explanation for a timeout of a request to this place.
-    pub(crate) fn timeout_cause(&self, place: Place) -> Option<&Error> {
+    pub(crate) fn timeout_cause(&self, place: Endpoint) -> Option<&Error> {
         self.missing_leader().or(self.trouble_at(place)).or(self.stall.as_ref().and_then(Stall::cause))
     }
 
     /// Whether the node at a place sends Skip frames.
-    pub(crate) fn reports_gaps(&self, place: Place) -> bool {
+    pub(crate) fn reports_gaps(&self, place: Endpoint) -> bool {
         self.links.get(&place).and_then(Link::connection).is_some_and(Connection::reports_gaps)
     }
 
@@ -275,7 +275,7 @@ impl Session {
         self.check_stall(now);
         self.check_links(now);
         for (call, error) in self.calls.expire(now) {
-            self.answer(call, Err(error), now);
+            self.complete_call(call, Err(error), now);
         }
         self.run_refresh(now);
         self.run_calls(now);
@@ -293,14 +293,14 @@ impl Session {
         }
     }
 
-    fn has_news(&self) -> bool {
+    fn has_notices(&self) -> bool {
         !self.notices.is_empty()
     }
 
     /// When the clock must be looked at again.
     pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
         // A write has failed since the last step.
-        if self.has_news() {
+        if self.has_notices() {
             return Some(now);
         }
         let links =
@@ -312,14 +312,16 @@ impl Session {
 
     fn check_stall(&mut self, now: Moment) {
         // After a lost connection, the engine has yet to say which links it still needs.
-        if self.has_news() {
+        if self.has_notices() {
             return;
         }
         let retried = self.calls.oldest_retried();
         let not_ready = retried.map(|(_, error)| error).filter(|error| error.code == Code::NotReady);
-        let mut asked_links = self.links.iter().take_while(|(place, _)| place.node == ASKED);
+        let mut bootstrap_links = self.links.iter().take_while(|(place, _)| place.node == BOOTSTRAP);
         let obstacle = (self.routes.missing_leader().or(not_ready).map(Obstacle::NoLeader))
-            .or_else(|| asked_links.find_map(|(_, link)| link.obstacle()).map(Obstacle::Unreachable))
+            .or_else(|| {
+                bootstrap_links.find_map(|(_, link)| link.blocking_error()).map(Obstacle::Unreachable)
+            })
             .or(retried.map(|(_, error)| error).or(self.batch_error.as_ref()).map(Obstacle::Refused));
         let Some(obstacle) = obstacle else {
             self.stall = None;
@@ -331,9 +333,9 @@ impl Session {
         stall.report(obstacle, now);
         // Closing the connections must not disturb records or calls that get through.
         if let Obstacle::NoLeader(error) = obstacle
-            && self.asked.has_others()
-            && self.links.get(&Place::asked(ShardId(0))).is_some_and(Link::is_up)
-            && !self.routes.asked_node_leads()
+            && self.bootstrap.has_others()
+            && self.links.get(&Endpoint::bootstrap(ShardId(0))).is_some_and(Link::is_up)
+            && !self.routes.bootstrap_node_leads()
             && !self.calls.has_unrepeatable_in_flight()
             && stall.take_failover(now)
         {
@@ -343,16 +345,16 @@ impl Session {
 
     /// Asks the next node from now on: the current one may be cut off from a majority that has leaders.
     fn fail_over(&mut self, error: &Error, now: Moment) {
-        self.asked.go_on(error, now, self.settings.backoff_max);
-        self.drop_links(|place| place.node == ASKED, error, true, now);
-        self.routes.leave();
+        self.bootstrap.advance(error, now, self.settings.backoff_max);
+        self.drop_links(|place| place.node == BOOTSTRAP, error, true, now);
+        self.routes.change_bootstrap_node();
     }
 
     fn check_links(&mut self, now: Moment) {
         let settings = &self.settings;
-        let late = |(place, link): (&Place, &mut Link)| Some((*place, link.check_time(now, settings)?));
+        let late = |(place, link): (&Endpoint, &mut Link)| Some((*place, link.check_time(now, settings)?));
         let late: Vec<_> = self.links.iter_mut().filter_map(late).collect();
-        late.into_iter().for_each(|(place, error)| self.give_up(place, error, now));
+        late.into_iter().for_each(|(place, error)| self.close_link(place, error, now));
     }
 
     fn run_refresh(&mut self, now: Moment) {
@@ -376,11 +378,11 @@ impl Session {
     fn run_calls(&mut self, now: Moment) {
         for (id, route) in self.calls.due(now) {
             let place = match &route {
-                Route::Shard(shard) => Some(Place::asked(*shard)),
-                Route::Owner { raft_group, .. } => self.routes.place(*raft_group),
+                Route::Shard(shard) => Some(Endpoint::bootstrap(*shard)),
+                Route::Owner { raft_group, .. } => self.routes.endpoint(*raft_group),
             };
             let Some(place) = place else {
-                self.routes.distrust();
+                self.routes.invalidate();
                 continue;
             };
             let settings = &self.settings;
@@ -388,26 +390,26 @@ impl Session {
             link.want();
             let Some(connection) = link.for_request(now) else { continue };
             if let Err(error) = self.calls.send(id, place, connection) {
-                self.answer(id, Err(error), now);
+                self.complete_call(id, Err(error), now);
             }
         }
     }
 
-    fn answer(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
+    fn complete_call(&mut self, call: CallId, result: Result<Bytes>, now: Moment) {
         if self.refresh.as_ref().is_none_or(|(refresh, _)| *refresh != call) {
-            self.notices.push_back(Notice::Answered { call, result });
+            self.notices.push_back(Notice::CallCompleted { call, result });
             return;
         }
-        let (_, asked) = self.refresh.take().expect("it was just looked at");
-        match result.and_then(|body| self.told(&body)) {
-            Ok(told) => {
-                self.asked.learn(told.addresses());
-                self.reached.extend(told.by());
-                self.routes.learn(&asked, told);
-                self.look_for_hidden(now);
+        let (_, requested) = self.refresh.take().expect("it was just looked at");
+        match result.and_then(|body| self.decode_metadata(&body)) {
+            Ok(metadata) => {
+                self.bootstrap.learn(metadata.addresses());
+                self.reached.extend(metadata.source());
+                self.routes.learn(&requested, metadata);
+                self.check_unreachable_leaders(now);
                 let gone = self.calls.without_owner(|raft_group| !self.routes.has(raft_group));
                 let gone =
-                    gone.into_iter().map(|(call, error)| Notice::Answered { call, result: Err(error) });
+                    gone.into_iter().map(|(call, error)| Notice::CallCompleted { call, result: Err(error) });
                 self.notices.extend(gone);
                 self.notices.push_back(Notice::Routes);
             }
@@ -419,17 +421,17 @@ impl Session {
     }
 
     /// What the node that is asked has just said, in the version that it speaks.
-    fn told(&self, body: &Bytes) -> Result<Told> {
-        let link = self.links.get(&Place::asked(ShardId(0)));
+    fn decode_metadata(&self, body: &Bytes) -> Result<MetadataUpdate> {
+        let link = self.links.get(&Endpoint::bootstrap(ShardId(0)));
         match link.and_then(Link::connection).is_some_and(Connection::follows) {
-            true => decode_reply::<RoutesRequest>(body).map(Told::from),
-            false => decode_reply::<MetadataRequest>(body).map(Told::from),
+            true => decode_reply::<RoutesRequest>(body).map(MetadataUpdate::from),
+            false => decode_reply::<MetadataRequest>(body).map(MetadataUpdate::from),
         }
     }
 
     /// Turns bytes that came into notices. False when there were none.
     fn read_fresh(&mut self, now: Moment) -> bool {
-        let is_fresh = |link: &Link| link.live.as_ref().is_some_and(|live| live.fresh);
+        let is_fresh = |link: &Link| link.live.as_ref().is_some_and(|live| live.has_unread);
         let Some(place) = self.links.iter().find(|(_, link)| is_fresh(link)).map(|(place, _)| *place) else {
             return false;
         };
@@ -438,19 +440,19 @@ impl Session {
         let event = connection.next_event();
         let (led, skips) = (connection.take_led(), connection.take_skips());
         self.notices.extend(skips.into_iter().map(|(handle, offset)| Notice::Skip { handle, offset }));
-        if self.routes.lead(&led) {
+        if self.routes.update_leaders(&led) {
             // Before what was refused for it.
             self.notices.push_back(Notice::Routes);
         }
         match event {
-            Ok(Some(event)) => self.take(place, event, now),
-            Ok(None) => self.live_mut(place).fresh = false,
-            Err(error) => self.give_up(place, error, now),
+            Ok(Some(event)) => self.handle_event(place, event, now),
+            Ok(None) => self.live_mut(place).has_unread = false,
+            Err(error) => self.close_link(place, error, now),
         }
         true
     }
 
-    fn take(&mut self, place: Place, event: Event, now: Moment) {
+    fn handle_event(&mut self, place: Endpoint, event: Event, now: Moment) {
         let notice = match event {
             Event::Opened(hello) => return self.opened(place, &hello, now),
             Event::Reply { kind: FrameKind::Ping, .. } => return,
@@ -458,7 +460,7 @@ impl Session {
             Event::Appended { correlation, result } => {
                 self.batch_error = result.as_ref().err().filter(|error| is_passing(error)).cloned();
                 if self.batch_error.as_ref().is_some_and(|error| error.code == Code::NotReady) {
-                    self.routes.distrust();
+                    self.routes.invalidate();
                 }
                 Notice::Appended { place, correlation, result }
             }
@@ -468,76 +470,79 @@ impl Session {
         self.notices.push_back(notice);
     }
 
-    fn opened(&mut self, place: Place, hello: &HelloReply, now: Moment) {
+    fn opened(&mut self, place: Endpoint, hello: &HelloReply, now: Moment) {
         let is_other = self.node.is_some_and(|node| node != hello.node);
-        if is_other && (place.node != ASKED || self.asked.is_told()) {
+        if is_other && (place.node != BOOTSTRAP || self.bootstrap.is_discovered()) {
             // Through a tunnel, say. Its groups have the same numbers, and it would take the records.
             let message = "another cluster answers where one of this cluster's nodes says that it listens";
-            return self.give_up(place, Error::new(Code::Closed, message), now);
+            return self.close_link(place, Error::new(Code::Closed, message), now);
         }
         if is_other {
             // Other data: group numbers mean other topics there.
             self.routes.forget_all();
         }
         self.node = Some(hello.node);
-        if place.node == ASKED {
-            self.asked.answers(now);
+        if place.node == BOOTSTRAP {
+            self.bootstrap.mark_responsive(now);
             self.shards = hello.shards;
         }
         self.reached.insert(place.node);
         if hello.shard != place.shard {
-            self.routes.distrust();
+            self.routes.invalidate();
             let message = format!("the node has no shard {}; the routes are fetched again", place.shard);
-            return self.give_up(place, Error::new(Code::WrongShard, message), now);
+            return self.close_link(place, Error::new(Code::WrongShard, message), now);
         }
         self.links.get_mut(&place).expect("it has just answered").came_up();
         self.notices.push_back(Notice::Up);
         self.run_calls(now);
     }
 
-    fn reply(&mut self, place: Place, correlation: u32, body: Bytes, now: Moment) {
+    fn reply(&mut self, place: Endpoint, correlation: u32, body: Bytes, now: Moment) {
         match self.calls.answered(place, correlation, &body, now, &mut self.chance) {
-            Verdict::Answer(call, result) => self.answer(call, result, now),
-            Verdict::Again { misrouted: true } => self.routes.distrust(),
+            Verdict::Answer(call, result) => self.complete_call(call, result, now),
+            Verdict::Again { misrouted: true } => self.routes.invalidate(),
             Verdict::Again { misrouted: false } => {}
             Verdict::NotMine => self.notices.push_back(Notice::Reply { place, correlation, body }),
         }
     }
 
     /// Ends a connection from this side.
-    fn give_up(&mut self, place: Place, error: Error, now: Moment) {
+    fn close_link(&mut self, place: Endpoint, error: Error, now: Moment) {
         // It may have gone with another one.
         let Some(live) = self.links[&place].live.as_ref() else { return };
-        self.given_up.push(live.socket);
+        self.to_close.push(live.socket);
         self.went_down(place, error, now);
     }
 
-    fn went_down(&mut self, place: Place, error: Error, now: Moment) {
-        if place.node != ASKED {
+    fn went_down(&mut self, place: Endpoint, error: Error, now: Moment) {
+        if place.node != BOOTSTRAP {
             return self.lost_leader(place, &error, now);
         }
         let was_up = self.links[&place].is_up();
-        let is_other = |other: &Place| other.node == ASKED && *other != place;
+        let is_other = |other: &Endpoint| other.node == BOOTSTRAP && *other != place;
         let has_others = self.links.iter().any(|(other, link)| is_other(other) && link.is_up());
         // One of several connections may break by itself. The node that has no such shard is there.
         let is_gone = error.code != Code::WrongShard && !(was_up && has_others);
-        let at_once = is_gone && self.asked.go_on(&error, now, self.settings.backoff_max);
-        let error = self.asked.explain(error);
+        let at_once = is_gone && self.bootstrap.advance(&error, now, self.settings.backoff_max);
+        let error = self.bootstrap.explain(error);
         self.drop_link(place, &error, at_once, now);
-        if is_gone && self.asked.has_others() {
+        if is_gone && self.bootstrap.has_others() {
             // Another node is asked from now on: nothing is left with this one.
-            self.drop_links(|place| place.node == ASKED, &error, at_once, now);
-            self.routes.leave();
+            self.drop_links(|place| place.node == BOOTSTRAP, &error, at_once, now);
+            self.routes.change_bootstrap_node();
         }
-        if !was_up && self.asked.is_hopeless() {
-            self.calls.end_all().into_iter().for_each(|call| self.answer(call, Err(error.clone()), now));
+        if !was_up && self.bootstrap.are_all_fatal() {
+            self.calls
+                .end_all()
+                .into_iter()
+                .for_each(|call| self.complete_call(call, Err(error.clone()), now));
             self.notices.push_back(Notice::Refused(error));
         }
     }
 
     /// Another one may lead now: whoever is asked will say so.
-    fn lost_leader(&mut self, place: Place, error: &Error, now: Moment) {
-        let began = self.links[&place].live.as_ref().map_or(now, |live| live.heard);
+    fn lost_leader(&mut self, place: Endpoint, error: &Error, now: Moment) {
+        let began = self.links[&place].live.as_ref().map_or(now, |live| live.last_activity);
         self.drop_link(place, error, false, now);
         self.routes.lost(place.node);
         if !self.reached.contains(&place.node) {
@@ -547,31 +552,31 @@ impl Session {
 
     /// Leaders that are still named and were never reached for long are hidden from this client, by a translation of addresses
     /// perhaps: then the node that it can reach passes everything on, as for clients of version 1.
-    fn look_for_hidden(&mut self, now: Moment) {
+    fn check_unreachable_leaders(&mut self, now: Moment) {
         self.missed.retain(|node, _| self.routes.is_named(*node) && !self.reached.contains(node));
-        if self.missed.values().any(|since| since.until(now) >= HIDDEN_AFTER) {
-            self.leaves_leaders = true;
-            self.asked.learn(std::iter::empty());
-            self.routes.stay_with_asked();
+        if self.missed.values().any(|since| since.until(now) >= PROXY_FALLBACK_AFTER) {
+            self.uses_proxy = true;
+            self.bootstrap.learn(std::iter::empty());
+            self.routes.use_proxy();
             let error = Error::new(Code::Closed, "the leaders cannot be reached: all goes through one node");
             self.drop_links(|_| true, &error, true, now);
         }
     }
 
-    fn drop_links(&mut self, which: impl Fn(&Place) -> bool, error: &Error, at_once: bool, now: Moment) {
+    fn drop_links(&mut self, which: impl Fn(&Endpoint) -> bool, error: &Error, at_once: bool, now: Moment) {
         let live = self.links.iter().filter(|(place, _)| which(place));
         let live = live.filter_map(|(place, link)| Some((*place, link.live.as_ref()?.socket)));
         for (place, socket) in live.collect::<Vec<_>>() {
-            self.given_up.push(socket);
+            self.to_close.push(socket);
             self.drop_link(place, error, at_once, now);
         }
     }
 
-    fn drop_link(&mut self, place: Place, error: &Error, at_once: bool, now: Moment) {
+    fn drop_link(&mut self, place: Endpoint, error: &Error, at_once: bool, now: Moment) {
         let link = self.links.get_mut(&place).expect("a live link");
         link.went_down(error.clone(), at_once, now, &mut self.chance);
         for (call, error) in self.calls.lost(place, error, now, &mut self.chance) {
-            self.answer(call, Err(error), now);
+            self.complete_call(call, Err(error), now);
         }
         self.calls.note(error);
         self.notices.push_back(Notice::Down(place));
@@ -595,7 +600,7 @@ pub trait Engine: Send + 'static {
         self.work(now);
         // What the work has asked leaves at once, and what comes of that is worked on.
         self.session().run(now);
-        while self.session().has_news() {
+        while self.session().has_notices() {
             self.work(now);
             self.session().run(now);
         }

@@ -3,7 +3,7 @@
 //! does not fetch soon are returned to the queue, for other workers.
 
 use crate::core::calls::{CallId, OnLoss, Route};
-use crate::core::link::Place;
+use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::routes::Lookup;
 use crate::core::session::{Engine, Notice, Session};
@@ -65,7 +65,7 @@ pub struct WorkerEngine {
     worker: u64,
     settings: WorkerSettings,
     /// Requests without an answer, by whom they ask.
-    in_flight: BTreeMap<CallId, Place>,
+    in_flight: BTreeMap<CallId, Endpoint>,
     /// Unanswered requests that return records. Their leaders get no other request, so that the records keep their order.
     returning: BTreeMap<CallId, RaftGroupId>,
     acquired: VecDeque<Result<AcquiredRecord>>,
@@ -134,21 +134,21 @@ impl WorkerEngine {
     fn request_records(&mut self, now: Moment) {
         if now >= self.refresh_at {
             self.refresh_at = now.plus(REFRESH_INTERVAL);
-            self.session.routes().distrust();
+            self.session.routes().invalidate();
         }
         let queue = self.queue.clone();
         let raft_groups = match self.session.routes().topic(&queue) {
             Lookup::Known(topic) => topic.partitions.clone(),
-            Lookup::Asked => return,
+            Lookup::Pending => return,
             Lookup::Absent => return self.note_missing(now),
         };
         self.presence = Presence::Present;
         self.turn = (self.turn + 1) % raft_groups.len().max(1);
-        let mut by_place: BTreeMap<Place, Vec<RaftGroupId>> = BTreeMap::new();
+        let mut by_place: BTreeMap<Endpoint, Vec<RaftGroupId>> = BTreeMap::new();
         for raft_group in raft_groups[self.turn..].iter().chain(&raft_groups[..self.turn]) {
-            match self.session.routes().place(*raft_group) {
+            match self.session.routes().endpoint(*raft_group) {
                 Some(place) => by_place.entry(place).or_default().push(*raft_group),
-                None => self.session.routes().distrust(),
+                None => self.session.routes().invalidate(),
             }
         }
         // Less than what a connection without an answer is given.
@@ -215,7 +215,7 @@ impl WorkerEngine {
             Ok(()) => {}
             // The queue was deleted, and perhaps recreated; or the leader does not know of an added partition yet.
             Err(error) if error.code == Code::UnknownTopic => {
-                self.session.routes().distrust();
+                self.session.routes().invalidate();
                 self.retry_at = now.plus(MISSING_BACKOFF);
             }
             Err(error) => self.acquired.push_back(Err(error)),
@@ -258,7 +258,7 @@ impl Engine for WorkerEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            let Notice::Answered { call, result } = notice else { continue };
+            let Notice::CallCompleted { call, result } = notice else { continue };
             self.returning.remove(&call);
             if self.in_flight.remove(&call).is_some() {
                 self.note_response(result.and_then(|body| decode_reply::<TakeRequest>(&body)), now);

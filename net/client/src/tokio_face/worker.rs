@@ -197,7 +197,7 @@ impl Worker {
             // If it does not get through, the end of the connection says about the same.
             let _ = self
                 .acknowledger
-                .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+                .call(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
                 .await;
         }
     }
@@ -207,7 +207,7 @@ impl Worker {
         for (raft_group, acknowledgements) in coalesce_ranges(places.collect(), verdict) {
             let answer = self
                 .acknowledger
-                .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+                .call(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
                 .await;
             result = result.and(answer.map(drop));
         }
@@ -287,7 +287,7 @@ impl LockRenewer {
 
     async fn acknowledge(&self, raft_group: RaftGroupId, acknowledgements: Vec<Settlement>) -> Result<()> {
         self.acknowledger
-            .ask(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
+            .call(admin::acknowledge(&self.queue, raft_group, self.number, acknowledgements))
             .await
             .map(drop)
     }

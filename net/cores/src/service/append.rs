@@ -88,8 +88,11 @@ impl AckSink for Gathered {
 
 impl<B: IoBackend> ShardService<B> {
     /// The batches have their places in the line when this returns.
-    pub(crate) fn append(self: Rc<Self>, ask: Append) -> impl Future<Output = Result<AppendsDone>> + 'static {
-        let Append { batches, acks } = ask;
+    pub(crate) fn append(
+        self: Rc<Self>,
+        request: Append,
+    ) -> impl Future<Output = Result<AppendsDone>> + 'static {
+        let Append { batches, acks } = request;
         let (count, backend) = (batches.len(), self.shard.backend().clone());
         let (giver, taker) = oneshot();
         let gathered = Rc::new(Gathered {

@@ -149,7 +149,7 @@ impl<B: IoBackend> ShardService<B> {
         let no_leader = || Error::new(Code::NotReady, "the topic of dead letters has no leader now");
         let (node, shard) = router.place_of(&self.shard.view(), topic.partition).ok_or_else(no_leader)?;
         let batches = vec![(topic.partition, BytesMut::from(dead_letter))];
-        let done = router.ask_at(node, shard, Append { batches, acks: Acks::Quorum }).await?;
+        let done = router.call_node(node, shard, Append { batches, acks: Acks::Quorum }).await?;
         done.results.into_iter().collect::<Result<Vec<_>>>().map(|_| ())
     }
 
@@ -173,7 +173,7 @@ impl<B: IoBackend> ShardService<B> {
             let settings = missing(&TopicSettings::default());
             let create =
                 CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: false };
-            match router.ask_controller(create).await {
+            match router.call_controller(create).await {
                 Err(error) if error.code != Code::TopicExists => return Err(error),
                 _ => {}
             }
@@ -183,7 +183,7 @@ impl<B: IoBackend> ShardService<B> {
             tracing::info!(topic = name, settings = ?unset, "applying the presets of a dead-letter topic");
             let changes = unset.into_iter().map(|(key, value)| (key, Change::Set(value))).collect();
             router
-                .ask_controller(AlterTopic { name: name.clone(), changes, replace: false, rehearse: false })
+                .call_controller(AlterTopic { name: name.clone(), changes, replace: false, rehearse: false })
                 .await?;
         }
         let complete = || known().filter(|topic| missing(&topic.settings).is_empty());

@@ -22,7 +22,7 @@ const TURN_PARTS: usize = 1000;
 
 /// What the parts of a fetch have brought so far, with its sums.
 struct Found {
-    ask: Fetch,
+    request: Fetch,
     parts: Vec<Result<FetchedPart>>,
     bytes: usize,
     refused: usize,
@@ -48,19 +48,21 @@ impl Found {
 
     /// Whether an answer is worth it now, whatever other shards have found.
     fn is_enough(&self) -> bool {
-        self.bytes >= self.ask.bytes_min || self.cut > 0 || (self.refused > 0 && !self.ask.was_refused)
+        self.bytes >= self.request.bytes_min
+            || self.cut > 0
+            || (self.refused > 0 && !self.request.was_refused)
     }
 
     /// How much more there is than the asker knows, where that matters to him.
     fn news(&mut self) -> Option<i64> {
         let news = self.bytes as i64 - self.told as i64;
         self.told = self.bytes;
-        (self.ask.is_shared && news != 0).then_some(news)
+        (self.request.is_shared && news != 0).then_some(news)
     }
 
     /// How long to wait for more in all.
     fn wait(&self) -> Duration {
-        if self.refused > 0 { self.ask.wait.min(REFUSED_WAIT) } else { self.ask.wait }
+        if self.refused > 0 { self.request.wait.min(REFUSED_WAIT) } else { self.request.wait }
     }
 }
 
@@ -102,17 +104,17 @@ impl<B: IoBackend> ShardService<B> {
     /// From this call on it can be hurried.
     pub(crate) fn fetch(
         self: Rc<Self>,
-        ask: Fetch,
+        request: Fetch,
     ) -> impl Future<Output = Result<Vec<Result<FetchedPart>>>> + 'static {
         let waiting = Rc::new(Waiting::default());
-        let ticket = ask.ticket;
+        let ticket = request.ticket;
         self.fetches.borrow_mut().insert(ticket, waiting.clone());
         async move {
-            let all: Vec<usize> = (0..ask.parts.len()).collect();
+            let all: Vec<usize> = (0..request.parts.len()).collect();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut found = Found { ask, parts, bytes: 0, refused: 0, cut: 0, told: 0 };
+            let mut found = Found { request, parts, bytes: 0, refused: 0, cut: 0, told: 0 };
             self.read_parts(&mut found, &all).await;
-            if !found.ask.wait.is_zero() && !self.is_enough(&mut found) && !waiting.hurried.get() {
+            if !found.request.wait.is_zero() && !self.is_enough(&mut found) && !waiting.hurried.get() {
                 self.wait_for_more(&mut found, &waiting).await;
             }
             self.fetches.borrow_mut().remove(&ticket);
@@ -127,7 +129,7 @@ impl<B: IoBackend> ShardService<B> {
             && let Some(news) = found.news()
             && let Some(router) = self.router.upgrade()
         {
-            router.tell(found.ask.ticket, news);
+            router.tell(found.request.ticket, news);
         }
         is_enough
     }
@@ -135,7 +137,7 @@ impl<B: IoBackend> ShardService<B> {
     async fn wait_for_more(&self, found: &mut Found, waiting: &Rc<Waiting>) {
         let watcher: Rc<dyn Watcher> = waiting.clone();
         let watched: Vec<_> = (0..)
-            .zip(&found.ask.parts)
+            .zip(&found.request.parts)
             .filter_map(|(key, part)| {
                 let partition = self.partition(part.raft_group, part.leader_epoch).ok()?;
                 let watch = partition.watch(watcher.clone(), key);
@@ -174,7 +176,7 @@ impl<B: IoBackend> ShardService<B> {
         parts.iter().for_each(|part| found.put(*part, Ok(FetchedPart::default())));
         for some in parts.chunks(TURN_PARTS) {
             for &part in some {
-                let now = self.read_part(found, found.ask.parts[part]).await;
+                let now = self.read_part(found, found.request.parts[part]).await;
                 found.put(part, now);
             }
             if some.len() == TURN_PARTS {
@@ -187,13 +189,13 @@ impl<B: IoBackend> ShardService<B> {
     /// progress (KIP-74).
     async fn read_part(&self, found: &Found, part: FetchPart) -> Result<FetchedPart> {
         let partition = self.partition(part.raft_group, part.leader_epoch)?;
-        let usual = part.bytes_max.min(found.ask.bytes_max);
-        let bytes_max = usual.min(found.ask.bytes_max.saturating_sub(found.bytes));
+        let usual = part.bytes_max.min(found.request.bytes_max);
+        let bytes_max = usual.min(found.request.bytes_max.saturating_sub(found.bytes));
         let is_first = found.bytes == 0;
         // What leaves for sure.
-        let room = match (is_first, found.ask.is_shared) {
+        let room = match (is_first, found.request.is_shared) {
             (true, false) => usize::MAX,
-            (true, true) => found.ask.bytes_max,
+            (true, true) => found.request.bytes_max,
             (false, _) => bytes_max,
         };
         let mut records = match bytes_max == 0 && !is_first {
@@ -206,7 +208,7 @@ impl<B: IoBackend> ShardService<B> {
         let next = match records.is_empty() {
             true => (!is_first).then_some(part.offset),
             // Only whoever waits for more needs to know.
-            false if found.bytes + bytes_of(&records) < found.ask.bytes_min => end_of(&records),
+            false if found.bytes + bytes_of(&records) < found.request.bytes_min => end_of(&records),
             false => None,
         };
         // A new leader does not know yet how far others have read: an end never falls.

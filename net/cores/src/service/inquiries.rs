@@ -21,12 +21,12 @@ impl<B: IoBackend> ShardService<B> {
     /// The answers of questions, one by one. That one is refused harms no other.
     async fn each<Q, A>(
         &self,
-        questions: Vec<Q>,
+        requests: Vec<Q>,
         answer: impl AsyncFn(Q) -> Result<A>,
     ) -> Result<Vec<Result<A>>> {
-        let mut answers = Vec::with_capacity(questions.len());
-        for question in questions {
-            answers.push(answer(question).await);
+        let mut answers = Vec::with_capacity(requests.len());
+        for request in requests {
+            answers.push(answer(request).await);
             if answers.len() % YIELD_EVERY == 0 {
                 self.shard.backend().yield_now().await;
             }
@@ -36,9 +36,9 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn offsets_by_time(
         self: Rc<Self>,
-        ask: OffsetsByTime,
+        request: OffsetsByTime,
     ) -> Result<Vec<Result<(Option<Offset>, UnixMillis)>>> {
-        self.each(ask.0, async |(raft_group, leader_epoch, time)| {
+        self.each(request.0, async |(raft_group, leader_epoch, time)| {
             let partition = self.partition(raft_group, leader_epoch)?;
             let found = self.shard.offset_for_time(&partition, time).await?;
             Ok((found.offset, found.timestamp))
@@ -46,8 +46,8 @@ impl<B: IoBackend> ShardService<B> {
         .await
     }
 
-    pub(crate) async fn epochs_at(self: Rc<Self>, ask: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
-        self.each(ask.0, async |(raft_group, offset)| {
+    pub(crate) async fn epochs_at(self: Rc<Self>, request: EpochsAt) -> Result<Vec<Result<Option<u32>>>> {
+        self.each(request.0, async |(raft_group, offset)| {
             self.shard.epoch_at(&self.partition(raft_group, None)?, offset).await
         })
         .await
@@ -55,42 +55,48 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn epoch_ends(
         self: Rc<Self>,
-        ask: EpochEnds,
+        request: EpochEnds,
     ) -> Result<Vec<Result<Option<(u32, Offset)>>>> {
-        self.each(ask.0, async |(raft_group, leader_epoch, epoch)| {
+        self.each(request.0, async |(raft_group, leader_epoch, epoch)| {
             let partition = self.partition(raft_group, leader_epoch)?;
             self.shard.epoch_end(&partition, epoch).await
         })
         .await
     }
 
-    pub(crate) async fn delete_records(self: Rc<Self>, ask: DeleteRecords) -> Result<Vec<Result<Offset>>> {
-        self.each(ask.0, async |(raft_group, before)| {
+    pub(crate) async fn delete_records(
+        self: Rc<Self>,
+        request: DeleteRecords,
+    ) -> Result<Vec<Result<Offset>>> {
+        self.each(request.0, async |(raft_group, before)| {
             let readable = self.shard.partition(raft_group)?.high_watermark();
             self.shard.trim(raft_group, before.unwrap_or(readable)).await
         })
         .await
     }
 
-    pub(crate) async fn leader_epochs(self: Rc<Self>, ask: LeaderEpochs) -> Result<Vec<Result<u32>>> {
+    pub(crate) async fn leader_epochs(self: Rc<Self>, request: LeaderEpochs) -> Result<Vec<Result<u32>>> {
         let epoch = |raft_group| Ok(self.shard.partition(raft_group)?.leader_epoch().0);
-        Ok(ask.0.into_iter().map(epoch).collect())
+        Ok(request.0.into_iter().map(epoch).collect())
     }
 
-    pub(crate) async fn disk_bytes(self: Rc<Self>, ask: DiskBytes) -> Result<Vec<Result<u64>>> {
-        Ok(ask.0.into_iter().map(|raft_group| Ok(self.shard.partition(raft_group)?.bytes())).collect())
+    pub(crate) async fn disk_bytes(self: Rc<Self>, request: DiskBytes) -> Result<Vec<Result<u64>>> {
+        Ok(request.0.into_iter().map(|raft_group| Ok(self.shard.partition(raft_group)?.bytes())).collect())
     }
 
-    pub(crate) async fn producers(self: Rc<Self>, ask: Producers) -> Result<Vec<Result<Vec<ProducerState>>>> {
+    pub(crate) async fn producers(
+        self: Rc<Self>,
+        request: Producers,
+    ) -> Result<Vec<Result<Vec<ProducerState>>>> {
         let producers = |raft_group| {
             let partition = self.shard.partition(raft_group)?;
             // A follower's may be older.
             partition.readable_end().map(|_| partition.producers())
         };
-        Ok(ask.0.into_iter().map(producers).collect())
+        Ok(request.0.into_iter().map(producers).collect())
     }
 
-    pub(crate) async fn describe(self: Rc<Self>, ask: Describe) -> Result<Vec<Result<Described>>> {
+    pub(crate) async fn describe(self: Rc<Self>, request: Describe) -> Result<Vec<Result<Described>>> {
         let is_full = self.shard.log().is_full();
         let describe = |raft_group| {
             let partition = self.shard.partition(raft_group)?;
@@ -104,15 +110,15 @@ impl<B: IoBackend> ShardService<B> {
                 corrupt_from: partition.corruption().map(|corrupt| corrupt.from),
             })
         };
-        Ok(ask.0.into_iter().map(describe).collect())
+        Ok(request.0.into_iter().map(describe).collect())
     }
 
-    pub(crate) async fn group_image(self: Rc<Self>, ask: GroupImage) -> Result<Bytes> {
-        self.shard.image(ask.0).await
+    pub(crate) async fn group_image(self: Rc<Self>, request: GroupImage) -> Result<Bytes> {
+        self.shard.image(request.0).await
     }
 
-    pub(crate) async fn missing_records(self: Rc<Self>, ask: MissingRecords) -> Result<Records> {
-        self.shard.records(ask.0, ask.1).await
+    pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {
+        self.shard.records(request.0, request.1).await
     }
 
     pub(crate) async fn hand_over(self: Rc<Self>, _: HandOver) -> Result<()> {
@@ -120,34 +126,36 @@ impl<B: IoBackend> ShardService<B> {
         Ok(())
     }
 
-    pub(crate) async fn create_topic(self: Rc<Self>, ask: CreateTopic) -> Result<()> {
-        let settings = ask.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        match ask.rehearse {
-            true => self.shard.rehearse_topic(&ask.name, ask.partitions, ask.replicas, settings),
-            false => {
-                self.shard.create_topic(&ask.name, ask.partitions, ask.replicas, settings).await.map(|_| ())
-            }
+    pub(crate) async fn create_topic(self: Rc<Self>, request: CreateTopic) -> Result<()> {
+        let settings = request.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        match request.rehearse {
+            true => self.shard.rehearse_topic(&request.name, request.partitions, request.replicas, settings),
+            false => self
+                .shard
+                .create_topic(&request.name, request.partitions, request.replicas, settings)
+                .await
+                .map(|_| ()),
         }
     }
 
-    pub(crate) async fn grow_topic(self: Rc<Self>, ask: GrowTopic) -> Result<()> {
-        self.shard.grow_topic(&ask.name, ask.partitions, ask.rehearse).await
+    pub(crate) async fn grow_topic(self: Rc<Self>, request: GrowTopic) -> Result<()> {
+        self.shard.grow_topic(&request.name, request.partitions, request.rehearse).await
     }
 
-    pub(crate) async fn alter_topic(self: Rc<Self>, ask: AlterTopic) -> Result<()> {
-        self.shard.change_topic(&ask.name, &ask.changes, ask.replace, ask.rehearse).await
+    pub(crate) async fn alter_topic(self: Rc<Self>, request: AlterTopic) -> Result<()> {
+        self.shard.change_topic(&request.name, &request.changes, request.replace, request.rehearse).await
     }
 
-    pub(crate) async fn delete_topic(self: Rc<Self>, ask: DeleteTopic) -> Result<()> {
-        self.shard.delete_topic(&ask.0).await
+    pub(crate) async fn delete_topic(self: Rc<Self>, request: DeleteTopic) -> Result<()> {
+        self.shard.delete_topic(&request.0).await
     }
 
     pub(crate) async fn new_producer(self: Rc<Self>, _: NewProducer) -> Result<ProducerId> {
         self.shard.new_producer().await
     }
 
-    pub(crate) async fn change_metadata(self: Rc<Self>, ask: ChangeMetadata) -> Result<()> {
-        match &*ask.0 {
+    pub(crate) async fn change_metadata(self: Rc<Self>, request: ChangeMetadata) -> Result<()> {
+        match &*request.0 {
             // A node that cannot read what comes then would stop.
             Command::FinalizeFeatures { features } => self.shard.finalize(*features).await,
             command @ (Command::Reshape(_) | Command::SetNodeState { .. }) => self.reshape(command).await,
@@ -160,16 +168,16 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.newest_version().await
     }
 
-    pub(crate) async fn ask_groups(self: Rc<Self>, ask: groups::Ask) -> Result<groups::Answer> {
-        self.allow_share_groups(&ask).await?;
-        match ask {
-            groups::Ask::DeleteGroups(ask) => {
+    pub(crate) async fn coordinator_request(self: Rc<Self>, request: groups::Ask) -> Result<groups::Answer> {
+        self.allow_share_groups(&request).await?;
+        match request {
+            groups::Ask::DeleteGroups(request) => {
                 let deleted = self
-                    .each(ask.groups, async |raft_group| Box::pin(self.delete_group(raft_group)).await)
+                    .each(request.groups, async |raft_group| Box::pin(self.delete_group(raft_group)).await)
                     .await;
                 deleted.map(groups::Answer::DeleteGroups)
             }
-            ask => self.shard.answer(ask).await,
+            request => self.shard.handle_request(request).await,
         }
     }
 }

@@ -31,14 +31,14 @@ impl<B: IoBackend> ShardService<B> {
     /// From this call on it can be hurried.
     pub(crate) fn acquire(
         self: Rc<Self>,
-        ask: Acquire,
+        request: Acquire,
     ) -> impl Future<Output = Result<AcquiredRecords>> + 'static {
-        let asked = ask.raft_groups.len();
+        let requested = request.raft_groups.len();
         let acquiring =
-            self.acquire_as(Manner::Native, Acquire { records_max: ask.records_max.max(1), ..ask });
+            self.acquire_as(Manner::Native, Acquire { records_max: request.records_max.max(1), ..request });
         async move {
             let AcquireOutcome { mut acquired, refused } = acquiring.await?;
-            let is_refused = refused.len() == asked;
+            let is_refused = refused.len() == requested;
             let refusal = refused.into_iter().next().filter(|_| is_refused);
             refusal.map_or_else(|| Ok(acquired.pop().unwrap_or_default()), |(_, error)| Err(error))
         }
@@ -47,22 +47,22 @@ impl<B: IoBackend> ShardService<B> {
     pub(super) fn acquire_as(
         self: Rc<Self>,
         manner: Manner,
-        ask: Acquire,
+        request: Acquire,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
         let waiting = Rc::new(Waiting::default());
-        self.fetches.borrow_mut().insert(ask.ticket, waiting.clone());
+        self.fetches.borrow_mut().insert(request.ticket, waiting.clone());
         async move {
             let watcher: Rc<dyn Watcher> = waiting.clone();
             let partitions =
-                ask.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());
+                request.raft_groups.iter().filter_map(|raft_group| self.partition(*raft_group, None).ok());
             let watched: Vec<_> =
                 partitions.map(|partition| (partition.watch(watcher.clone(), 0), partition)).collect();
             if let Manner::Shared { share, .. } = &manner {
                 self.open_all(share, watched.iter().map(|(_, partition)| partition)).await;
             }
-            let acquired = self.acquire_within(&manner, &ask, &waiting).await;
+            let acquired = self.acquire_within(&manner, &request, &waiting).await;
             watched.into_iter().for_each(|(watch, partition)| partition.unwatch(watch));
-            self.fetches.borrow_mut().remove(&ask.ticket);
+            self.fetches.borrow_mut().remove(&request.ticket);
             acquired
         }
     }
@@ -70,25 +70,25 @@ impl<B: IoBackend> ShardService<B> {
     async fn acquire_within(
         &self,
         manner: &Manner,
-        ask: &Acquire,
+        request: &Acquire,
         waiting: &Waiting,
     ) -> Result<AcquireOutcome> {
         let backend = self.shard.backend();
-        let until = backend.now().plus(ask.wait);
+        let until = backend.now().plus(request.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
         while !waiting.is_hurried() {
-            let (found, look_again) = self.look(manner, ask).await;
+            let (found, look_again) = self.look(manner, request).await;
             if waiting.is_hurried() {
                 for acquired in found.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
                     self.shard
-                        .leave_queue(&self.partition(acquired.raft_group, None)?, ask.holder.line)
+                        .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.line)
                         .await?;
                 }
                 break;
             }
             let is_refused = match manner {
                 // Its answer has no place for one partition that is led elsewhere by now.
-                Manner::Native => found.refused.len() == ask.raft_groups.len(),
+                Manner::Native => found.refused.len() == request.raft_groups.len(),
                 Manner::Shared { .. } => !found.refused.is_empty(),
             };
             let now = backend.now();
@@ -104,20 +104,20 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     /// Takes from one partition after the other until the worker has enough. Beside that, when there may be more.
-    async fn look(&self, manner: &Manner, ask: &Acquire) -> (AcquireOutcome, Option<Mono>) {
+    async fn look(&self, manner: &Manner, request: &Acquire) -> (AcquireOutcome, Option<Mono>) {
         let (mut found, mut look_again) = (AcquireOutcome::default(), None);
         let whole_batches = matches!(manner, Manner::Shared { whole_batches: true, .. });
         let mut appetite = AcquireLimits {
-            records_max: ask.records_max,
-            bytes_max: ask.bytes_max,
+            records_max: request.records_max,
+            bytes_max: request.bytes_max,
             whole_batches,
             has_records: false,
         };
-        for (looked_at, &raft_group) in ask.raft_groups.iter().enumerate() {
+        for (looked_at, &raft_group) in request.raft_groups.iter().enumerate() {
             if looked_at % TURN_PARTITIONS == TURN_PARTITIONS - 1 {
                 self.shard.backend().yield_now().await;
             }
-            match self.acquire_from(raft_group, manner, ask.holder, appetite).await {
+            match self.acquire_from(raft_group, manner, request.holder, appetite).await {
                 Ok(AcquireResult::Nothing(again)) => {
                     look_again = [look_again, again].into_iter().flatten().min()
                 }
@@ -152,21 +152,24 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.acquire(&partition, share, holder, appetite).await
     }
 
-    pub(crate) async fn acknowledge(self: Rc<Self>, ask: Acknowledge) -> Result<()> {
+    pub(crate) async fn acknowledge(self: Rc<Self>, request: Acknowledge) -> Result<()> {
         self.shard.wait_to_acknowledge().await;
-        let partition = self.partition(ask.raft_group, None)?;
+        let partition = self.partition(request.raft_group, None)?;
         let owner = self.shard.owner_of(&partition)?;
-        self.shard.acknowledge(&partition, &owner.name, ask.member, &ask.ranges()).await
+        self.shard.acknowledge(&partition, &owner.name, request.member, &request.ranges()).await
     }
 
-    pub(crate) async fn leave_queue(self: Rc<Self>, ask: LeaveQueue) -> Result<()> {
-        let partition = self.partition(ask.raft_group, None)?;
-        self.shard.leave_queue(&partition, ask.line).await
+    pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {
+        let partition = self.partition(request.raft_group, None)?;
+        self.shard.leave_queue(&partition, request.line).await
     }
 
-    pub(crate) async fn count_queues(self: Rc<Self>, ask: CountQueues) -> Result<Vec<Result<QueueStatus>>> {
-        let mut statuses = Vec::with_capacity(ask.0.len());
-        for raft_group in ask.0 {
+    pub(crate) async fn count_queues(
+        self: Rc<Self>,
+        request: CountQueues,
+    ) -> Result<Vec<Result<QueueStatus>>> {
+        let mut statuses = Vec::with_capacity(request.0.len());
+        for raft_group in request.0 {
             let status = match self.partition(raft_group, None) {
                 Ok(partition) => self.count(&partition).await,
                 Err(error) => Err(error),

@@ -22,9 +22,9 @@ const AT_ONCE: usize = 256;
 impl<B: IoBackend> ShardService<B> {
     pub(crate) fn acquire_shared(
         self: Rc<Self>,
-        ask: AcquireShared,
+        request: AcquireShared,
     ) -> impl Future<Output = Result<AcquireOutcome>> + 'static {
-        let AcquireShared { share, acquire: take, whole_batches } = ask;
+        let AcquireShared { share, acquire: take, whole_batches } = request;
         self.acquire_as(Manner::Shared { share, whole_batches }, take)
     }
 
@@ -56,8 +56,8 @@ impl<B: IoBackend> ShardService<B> {
         }
     }
 
-    pub(crate) async fn acknowledge_shared(self: Rc<Self>, ask: AcknowledgeShared) -> Result<()> {
-        let AcknowledgeShared { share, acknowledge } = ask;
+    pub(crate) async fn acknowledge_shared(self: Rc<Self>, request: AcknowledgeShared) -> Result<()> {
+        let AcknowledgeShared { share, acknowledge } = request;
         self.shard.wait_to_acknowledge().await;
         let (partition, acknowledgements) =
             (self.partition(acknowledge.raft_group, None)?, acknowledge.ranges());
@@ -67,30 +67,30 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn count_shared(
         self: Rc<Self>,
-        ask: CountShared,
+        request: CountShared,
     ) -> Result<Vec<Result<Option<QueueStatus>>>> {
         let count = |group| {
             let partition = self.partition(group, None)?;
             let (counts, end) =
-                (self.shard.share_counts(&partition, &ask.share)?, partition.high_watermark());
+                (self.shard.share_counts(&partition, &request.share)?, partition.high_watermark());
             Ok(counts.map(|(counts, first)| QueueStatus { counts, first, end, since: None }))
         };
-        Ok(ask.raft_groups.into_iter().map(count).collect())
+        Ok(request.raft_groups.into_iter().map(count).collect())
     }
 
-    pub(crate) async fn reset_shared(self: Rc<Self>, ask: ResetShared) -> Result<Vec<Result<()>>> {
-        let resets = ask.starts.into_iter().map(|(group, start)| {
-            let (this, share) = (self.clone(), ask.share.clone());
+    pub(crate) async fn reset_shared(self: Rc<Self>, request: ResetShared) -> Result<Vec<Result<()>>> {
+        let resets = request.starts.into_iter().map(|(group, start)| {
+            let (this, share) = (self.clone(), request.share.clone());
             async move { this.shard.reset_share(&this.partition(group, None)?, &share, start).await }
         });
         Ok(self.side_by_side(resets).await)
     }
 
     /// Before a question makes a share group, all nodes must be able to read what follows from that.
-    pub(super) async fn allow_share_groups(&self, ask: &Ask) -> Result<()> {
-        let group = match ask {
-            Ask::ShareHeartbeat(ask) if ask.joins()? => &ask.group,
-            Ask::AlterShareGroup(ask) => &ask.group,
+    pub(super) async fn allow_share_groups(&self, request: &Ask) -> Result<()> {
+        let group = match request {
+            Ask::ShareHeartbeat(request) if request.joins()? => &request.group,
+            Ask::AlterShareGroup(request) => &request.group,
             _ => return Ok(()),
         };
         let (view, features) = (self.shard.view(), Feature::ShareGroups as u64);
@@ -101,17 +101,17 @@ impl<B: IoBackend> ShardService<B> {
             return Box::pin(self.shard.take_on_everywhere(Feature::ShareGroups)).await;
         }
         let finalize = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
-        self.router.upgrade().ok_or_else(closing)?.ask_controller(finalize).await
+        self.router.upgrade().ok_or_else(closing)?.call_controller(finalize).await
     }
 
     /// Partitions forget a share group before its coordinator does, who alone knows which they are.
     pub(super) async fn delete_group(&self, group: String) -> Result<()> {
         let groups = vec![group];
-        if let Ok(shared) = only(self.shard.ask(DescribeShareGroups { groups: groups.clone() }).await?) {
+        if let Ok(shared) = only(self.shard.request(DescribeShareGroups { groups: groups.clone() }).await?) {
             let (router, topics) =
                 (self.router.upgrade().ok_or_else(closing)?, shared.without_members()?.topics);
             router.forget_shared(&self.shard.view(), &groups[0], &topics).await?;
         }
-        only(self.shard.ask(DeleteGroups { groups }).await?)
+        only(self.shard.request(DeleteGroups { groups }).await?)
     }
 }

@@ -63,8 +63,8 @@ fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_on
         node.lead().await;
         let there = Elsewhere::connect(&node);
         lead(&node, Some(THERE));
-        let created = node.router.ask_controller(topic());
-        let producer = node.router.ask_controller(NewProducer);
+        let created = node.router.call_controller(topic());
+        let producer = node.router.call_controller(NewProducer);
         assert_eq!(there.asked.borrow().len(), 2, "both have left, in order");
         node.router.lose_node(THERE, true);
         assert_eq!(created.await.unwrap_err().code, Code::Timeout);
@@ -91,7 +91,7 @@ fn what_never_left_is_done_by_the_next_leader() {
             node.backend.sleep(SECOND).await;
             lead(&node, Some(HERE));
         };
-        let (created, ()) = join2(node.router.ask_controller(topic()), elect).await;
+        let (created, ()) = join2(node.router.call_controller(topic()), elect).await;
         assert_eq!(created, Ok(()));
     });
 }
@@ -103,7 +103,7 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
         Elsewhere::connect(&node);
         lead(&node, None);
         let began = node.backend.now();
-        let refused = node.router.ask_controller(topic()).await.unwrap_err();
+        let refused = node.router.call_controller(topic()).await.unwrap_err();
         assert_eq!(refused.code, Code::NotReady);
         assert!((2 * SECOND..10 * SECOND).contains(&node.backend.now().since(began)));
     });
@@ -113,7 +113,7 @@ fn without_a_leader_a_change_waits_some_seconds_and_is_refused_with_what_clients
 fn only_whoever_was_asked_answers_and_only_what_was_asked() {
     run((1, 1, PROMPT), &MemWorld::new(), |node| async move {
         let there = Elsewhere::connect(&node);
-        let ask = || node.router.ask_at(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
+        let ask = || node.router.call_node(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
         let asked = ask();
         let epochs = there.answer(AnyAnswer::LeaderEpochs(vec![Ok(3)]));
         let stranger = (NodeId(3), ShardId(0));

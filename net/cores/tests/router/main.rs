@@ -44,7 +44,7 @@ async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
     node.lead().await;
     let wanted =
         CreateTopic { name: "t".into(), partitions, replicas: -1, settings: Vec::new(), rehearse: false };
-    node.router.ask(CONTROLLER, wanted).await.unwrap();
+    node.router.call(CONTROLLER, wanted).await.unwrap();
     let first = RaftGroupId::FIRST_DATA.0;
     let mut homes = Vec::new();
     for raft_group in (first..first + u64::from(partitions)).map(RaftGroupId) {
@@ -61,16 +61,16 @@ async fn create(node: &Node, partitions: u32) -> Vec<(ShardId, RaftGroupId)> {
 
 /// Asks for the epoch of one partition; of one that is not there the refusal names it.
 fn epoch(node: &Node, shard: ShardId, raft_group: RaftGroupId) -> impl Future<Output = Result<u32>> + use<> {
-    let asked = node.router.ask(shard, LeaderEpochs(vec![raft_group]));
-    async move { asked.await?.remove(0) }
+    let call = node.router.call(shard, LeaderEpochs(vec![raft_group]));
+    async move { call.await?.remove(0) }
 }
 
 fn append(
     node: &Node,
     (shard, raft_group): (ShardId, RaftGroupId),
 ) -> impl Future<Output = Result<Offset>> + use<> {
-    let asked = node.router.ask(shard, Append { batches: vec![(raft_group, batch())], acks: Acks::Quorum });
-    async move { asked.await?.results.remove(0).map(|appended| appended.base_offset) }
+    let call = node.router.call(shard, Append { batches: vec![(raft_group, batch())], acks: Acks::Quorum });
+    async move { call.await?.results.remove(0).map(|appended| appended.base_offset) }
 }
 
 /// What partitions have from their start on.
@@ -92,9 +92,9 @@ fn appends_to_one_shard_are_taken_in_the_order_in_which_they_were_asked_for() {
     for seed in 0..3 {
         run((seed, 3, PROMPT), &late_messages(), |node| async move {
             let homes = create(&node, 3).await;
-            let asked: Vec<_> = (0..300).map(|n| append(&node, homes[n % 3])).collect();
-            for (n, asked) in asked.into_iter().enumerate() {
-                assert_eq!(asked.await.unwrap(), Offset(n as u64 / 3));
+            let call: Vec<_> = (0..300).map(|n| append(&node, homes[n % 3])).collect();
+            for (n, call) in call.into_iter().enumerate() {
+                assert_eq!(call.await.unwrap(), Offset(n as u64 / 3));
             }
         });
     }
@@ -216,8 +216,8 @@ fn whoever_knows_another_leader_is_told_whether_it_is_an_older_or_a_newer_one() 
         for (shard, raft_group) in create(&node, 2).await {
             let ours = epoch(&node, shard, raft_group).await.unwrap();
             let known = [None, Some(ours), Some(ours - 1), Some(ours + 1)];
-            let asked = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec());
-            let answers = node.router.ask(shard, asked).await.unwrap();
+            let call = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec());
+            let answers = node.router.call(shard, call).await.unwrap();
             // FENCED_LEADER_EPOCH and UNKNOWN_LEADER_EPOCH, whatever the API.
             let numbers: Vec<_> =
                 answers.into_iter().map(|one| one.err().map(|e| e.code.kafka_on(1))).collect();

@@ -95,10 +95,10 @@ impl Node {
     /// Asks a shard for partitions that are not there, all at once.
     pub async fn ask_for_strangers(&self, shard: ShardId, count: u64) {
         let raft_groups = (1_000..1_000 + count).map(RaftGroupId);
-        let asked: Vec<_> =
-            raft_groups.map(|raft_group| self.router.ask(shard, LeaderEpochs(vec![raft_group]))).collect();
-        for asked in asked {
-            assert_eq!(asked.await.unwrap()[0].as_ref().unwrap_err().code, Code::UnknownTopic);
+        let call: Vec<_> =
+            raft_groups.map(|raft_group| self.router.call(shard, LeaderEpochs(vec![raft_group]))).collect();
+        for call in call {
+            assert_eq!(call.await.unwrap()[0].as_ref().unwrap_err().code, Code::UnknownTopic);
         }
     }
 

@@ -1,7 +1,7 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing is cached, and nodes
 //! of earlier releases take part with the keys that they have.
 
-use crate::verbs::ask::settings;
+use crate::verbs::node_client::settings;
 use crate::verbs::status::parse;
 use flumen_client::Settings;
 use flumen_client::blocking::RawConnection;
@@ -108,7 +108,7 @@ pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// A list of strings in a status.
-pub(crate) fn words(value: &Value) -> Vec<String> {
+pub(crate) fn strings(value: &Value) -> Vec<String> {
     items(value).filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
@@ -133,30 +133,31 @@ pub(crate) fn node_id(shards: &[Value]) -> Option<u64> {
 
 impl Cluster {
     /// Polls the other members in parallel, given the status of one node. `None` if that is a single node.
-    pub(crate) fn gather(own: &[Value]) -> Option<Cluster> {
-        let known = Cluster::of(Some(view(own)).filter(|view| !view.is_null())?);
+    pub(crate) fn gather(local: &[Value]) -> Option<Cluster> {
+        let known = Cluster::of(Some(view(local)).filter(|view| !view.is_null())?);
         // Without a controller, this node's record of the offline nodes may be stale.
         let others = known.nodes.iter().filter(|node| !node.away || known.controller.is_none());
-        let others = others.filter(|node| Some(node.node) != node_id(own));
+        let others = others.filter(|node| Some(node.node) != node_id(local));
         let responses = std::thread::scope(|scope| {
             let polls: Vec<_> =
                 others.map(|node| (node.node, scope.spawn(|| poll(node.native.as_deref()?).ok()))).collect();
             polls.into_iter().filter_map(|(node, poll)| Some((node, poll.join().ok()??))).collect()
         });
-        Some(Cluster::merge(own, responses))
+        Some(Cluster::merge(local, responses))
     }
 
     /// Merges the status of the node that was asked with the responses from the members' addresses.
-    pub(crate) fn merge(own: &[Value], mut responses: BTreeMap<u64, Vec<Value>>) -> Cluster {
+    pub(crate) fn merge(local: &[Value], mut responses: BTreeMap<u64, Vec<Value>>) -> Cluster {
         // A wrong advertised address may lead to another node, or another cluster.
         responses.retain(|node, shards| {
-            node_id(shards).is_none_or(|id| id == *node) && view(shards)["id"] == view(own)["id"]
+            node_id(shards).is_none_or(|id| id == *node) && view(shards)["id"] == view(local)["id"]
         });
         // A node that is cut off knows less than one that still reaches the controller.
-        let mut views = std::iter::once(view(own)).chain(responses.values().map(|shards| view(shards)));
-        let mut cluster = Cluster::of(views.find(|view| !view["controller"].is_null()).unwrap_or(view(own)));
-        cluster.asked = node_id(own);
-        responses.extend(cluster.asked.map(|node| (node, own.to_vec())));
+        let mut views = std::iter::once(view(local)).chain(responses.values().map(|shards| view(shards)));
+        let mut cluster =
+            Cluster::of(views.find(|view| !view["controller"].is_null()).unwrap_or(view(local)));
+        cluster.asked = node_id(local);
+        responses.extend(cluster.asked.map(|node| (node, local.to_vec())));
         responses.values().flatten().for_each(|shard| cluster.add_followers(shard));
         for node in &mut cluster.nodes {
             if let Some(shards) = responses.remove(&node.node) {
@@ -164,7 +165,7 @@ impl Cluster {
             }
         }
         let shards = || cluster.nodes.iter().flat_map(|node| &node.shards);
-        cluster.mismatches = shards().flat_map(|shard| words(&shard["cluster"]["mismatches"])).collect();
+        cluster.mismatches = shards().flat_map(|shard| strings(&shard["cluster"]["mismatches"])).collect();
         cluster.retention_held_bytes = held_bytes(shards());
         let available = shards().map(|shard| {
             shard["cluster"]["available"].as_u64().unwrap_or_else(|| number(shard, "/cluster/leads"))
@@ -186,7 +187,7 @@ impl Cluster {
             node: number(node, "/node"),
             away: node["away"].as_bool().unwrap_or(false),
             native: node["native"].as_str().map(str::to_owned),
-            kafka: words(&node["kafka"]),
+            kafka: strings(&node["kafka"]),
             state: node["state"].as_str().unwrap_or("active").to_owned(),
             votes: view["voters"].as_array().is_none_or(|voters| voters.contains(&node["node"])),
             rack: node["rack"].as_str().unwrap_or_default().to_owned(),
@@ -203,8 +204,8 @@ impl Cluster {
             stop_with: by_node("stop_with"),
             lost_with: by_node("lost_with"),
             moving: number(view, "/moving"),
-            unfinalized: words(&view["unfinalized"]),
-            topics_with_one_replica: words(&view["topics_with_one_replica"]),
+            unfinalized: strings(&view["unfinalized"]),
+            topics_with_one_replica: strings(&view["topics_with_one_replica"]),
             topics_with_one_replica_count: number(view, "/topics_with_one_replica_count"),
             ..Cluster::default()
         }

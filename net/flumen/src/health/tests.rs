@@ -21,7 +21,7 @@ fn cluster(change: impl FnOnce(&mut [Value; 3])) -> Cluster {
 /// Whether the cluster is healthy, and the nodes that may restart.
 fn answers(cluster: &Cluster) -> (bool, Vec<u32>) {
     let is_ok = |question| cluster.verdict(question).unwrap().ok;
-    (is_ok(Question::Healthy), (1..=3).filter(|node| is_ok(Question::Restart(Some(NodeId(*node))))).collect())
+    (is_ok(Check::Healthy), (1..=3).filter(|node| is_ok(Check::Restart(Some(NodeId(*node))))).collect())
 }
 
 fn behind(node: u64, out_of_sync: u64, entries: u64) -> Value {
@@ -36,7 +36,7 @@ fn entries_in_flight_and_warnings_do_not_fail_the_check() {
         all[0]["cluster"]["whole"]["stop_with"] = json!({ "1": 1 });
     });
     assert_eq!(answers(&cluster), (true, vec![1, 2, 3]));
-    assert_eq!(cluster.verdict(Question::Restart(None)).unwrap().warnings.len(), 2);
+    assert_eq!(cluster.verdict(Check::Restart(None)).unwrap().warnings.len(), 2);
 }
 
 #[test]
@@ -126,6 +126,6 @@ fn a_node_is_as_far_behind_as_the_leader_that_reports_most() {
 
 #[test]
 fn a_node_that_is_no_member_is_refused() {
-    let refused = cluster(|_| {}).verdict(Question::Restart(Some(NodeId(4)))).unwrap_err();
+    let refused = cluster(|_| {}).verdict(Check::Restart(Some(NodeId(4)))).unwrap_err();
     assert_eq!(refused.code, Code::InvalidRequest);
 }

@@ -1,6 +1,6 @@
 //! Warnings: risks that come from configuration, clocks or clients. They do not make a restart unsafe, and some need one.
 
-use super::snapshot::{Cluster, held_bytes, number, words};
+use super::snapshot::{Cluster, held_bytes, number, strings};
 use crate::print::units::{bytes, counted, names, span};
 use flumen_engine::HoldReason;
 use flumen_model::node::limits::CLOCK_SKEW_MS_MAX;
@@ -19,7 +19,7 @@ impl Cluster {
 pub(crate) fn of_nodes(nodes: &[&[Value]]) -> Vec<String> {
     let shards = || nodes.iter().copied().flatten();
     let mismatches: BTreeSet<String> =
-        shards().flat_map(|shard| words(&shard["cluster"]["mismatches"])).collect();
+        shards().flat_map(|shard| strings(&shard["cluster"]["mismatches"])).collect();
     let mismatches =
         mismatches.into_iter().map(|mismatch| format!("{mismatch}: give all nodes the same value"));
     let held = held_bytes(shards());
@@ -81,5 +81,5 @@ pub(super) fn of_restart(cluster: &Cluster, node: u64) -> Vec<String> {
 /// A list of topics, from the first node that reports one: each node applies its own defaults.
 fn topics<'a>(shards: impl Iterator<Item = &'a Value>, key: &str) -> Option<String> {
     let list = shards.map(|shard| &shard[key]).find(|list| number(list, "/count") > 0)?;
-    Some(names(&words(&list["topics"]), number(list, "/count")))
+    Some(names(&strings(&list["topics"]), number(list, "/count")))
 }

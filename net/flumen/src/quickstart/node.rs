@@ -3,7 +3,7 @@
 
 use crate::config::{Config, NATIVE_PORT};
 use crate::start::{Running, launch};
-use crate::verbs::ask::Ask;
+use crate::verbs::node_client::NodeClient;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::{CreateTopicRequest, TopicMetadata};
@@ -66,22 +66,22 @@ impl Node {
             }
             served => served?,
         };
-        let shards = Ask::connect(&address.into())?.hello().shards;
+        let shards = NodeClient::connect(&address.into())?.hello().shards;
         Ok(Node { running, address, data: config.data, journal_bytes: config.limits.journal_bytes, shards })
     }
 
     /// Makes a topic that is not there yet.
     pub(crate) fn topic(&self) -> Result<Topic> {
-        let mut ask = Ask::connect(&self.address.into())?;
-        let name = free_name(&ask.topics()?);
+        let mut node_client = NodeClient::connect(&self.address.into())?;
+        let name = free_name(&node_client.topics()?);
         let partitions = NonZeroU32::new(u32::from(self.shards.max(2)) * PARTITIONS_PER_SHARD);
         let partitions = partitions.expect("two or more of both");
-        ask.node(&CreateTopicRequest {
+        node_client.call(&CreateTopicRequest {
             name: name.clone(),
             partitions: partitions.get(),
             settings: Vec::new(),
         })?;
-        let settings = ask.topic(&name)?.settings;
+        let settings = node_client.topic(&name)?.settings;
         let set = settings.into_iter().find(|(key, _)| key == "durability").map(|(_, value)| value);
         let durability = set.unwrap_or_else(|| "quorum-durable".to_owned());
         Ok(Topic { name, partitions, durability })

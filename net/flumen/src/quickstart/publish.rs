@@ -4,7 +4,7 @@
 use super::source::Source;
 use super::witness::partition_of;
 use crate::start::Running;
-use crate::verbs::ask::settings;
+use crate::verbs::node_client::settings;
 use flumen_bench::floor::blocking::Blocking;
 use flumen_bench::floor::{FileSizes, Pins, Stage};
 use flumen_bench::measure::{Histogram, Part};

@@ -1,7 +1,7 @@
 //! The verbs that change the shape of a cluster. Each gives an order and then only looks on: the cluster keeps the order, and goes
 //! on when this program ends, or the node that it asked.
 
-use super::ask::{Ask, newest, settings};
+use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
 use crate::cli::cluster::{ClusterCommand, ReassignArgs, Wait};
 use crate::exit::Exit;
@@ -47,7 +47,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         ClusterCommand::Move(args) => (reassignment_of(args, servers)?, args.wait),
         ClusterCommand::Finalize => (Order::Finalize, Wait { no_wait: true }),
     };
-    let last = submit_and_wait(&mut Ask::connect(servers)?, &operation, wait)?;
+    let last = submit_and_wait(&mut NodeClient::connect(servers)?, &operation, wait)?;
     if let ClusterCommand::Move(args) = command
         && is_done(&operation, &last)
     {
@@ -68,9 +68,10 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
 }
 
 fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
-    let (mut ask, name, number) = (Ask::connect(servers)?, &args.partition.topic, args.partition.partition);
-    let raft_group = Ask::partition(&ask.topic(name)?, number)?.group;
-    let has = nodes_of(args, &ask)?.len();
+    let (mut node_client, name, number) =
+        (NodeClient::connect(servers)?, &args.partition.topic, args.partition.partition);
+    let raft_group = NodeClient::partition(&node_client.topic(name)?, number)?.group;
+    let has = nodes_of(args, &node_client)?.len();
     if !(args.cancel || args.shrink) && args.to.len() < has {
         let message = format!(
             "{name}/{number} has {has} replicas: name a node for each, or say --shrink to give the others up"
@@ -81,8 +82,12 @@ fn reassignment_of(args: &ReassignArgs, servers: &Servers) -> Result<Order> {
 }
 
 /// The nodes that shall have the partition.
-fn nodes_of(args: &ReassignArgs, ask: &Ask) -> Result<BTreeSet<NodeId>> {
-    let placed = newest(ask.server(), &ReplicasRequest { topic: args.partition.topic.clone() }, &settings())?;
+fn nodes_of(args: &ReassignArgs, node_client: &NodeClient) -> Result<BTreeSet<NodeId>> {
+    let placed = call_once(
+        node_client.server(),
+        &ReplicasRequest { topic: args.partition.topic.clone() },
+        &settings(),
+    )?;
     let placed = placed.partitions.get(args.partition.partition.0 as usize);
     Ok(placed.into_iter().flat_map(|one| &one.wanted).map(|(node, _)| *node).collect())
 }
@@ -92,7 +97,7 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
     let began = Instant::now();
     // The node that is asked may be a moment behind the controller.
     while !args.cancel
-        && nodes_of(args, &Ask::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
+        && nodes_of(args, &NodeClient::connect(servers)?)? != args.to.iter().map(|(node, _)| *node).collect()
     {
         if began.elapsed() > NOTE_INTERVAL {
             let message = "the partition was sent elsewhere meanwhile: see `flumen topic describe`";
@@ -104,9 +109,13 @@ fn check_reassigned(args: &ReassignArgs, servers: &Servers) -> Result<()> {
 }
 
 /// Gives an order, and shows how far the cluster is until it is done.
-pub(super) fn submit_and_wait(ask: &mut Ask, operation: &Order, wait: Wait) -> Result<Progress> {
-    let mut nodes = VecDeque::from([ask.server().to_owned()]);
-    nodes.extend(cluster::addresses(ask)?);
+pub(super) fn submit_and_wait(
+    node_client: &mut NodeClient,
+    operation: &Order,
+    wait: Wait,
+) -> Result<Progress> {
+    let mut nodes = VecDeque::from([node_client.server().to_owned()]);
+    nodes.extend(cluster::addresses(node_client)?);
     let mut now = call_any_node(&mut nodes, operation)?;
     let (bar, began) = (progress::share("moving"), Instant::now());
     let (mut most, mut noted, mut changed) = ((0, 0), None::<Instant>, began);
@@ -149,7 +158,7 @@ pub(super) fn submit_and_wait(ask: &mut Ask, operation: &Order, wait: Wait) -> R
 fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Progress> {
     let began = Instant::now();
     loop {
-        match newest(&nodes[0], &OrderRequest { order: operation.clone() }, &settings()) {
+        match call_once(&nodes[0], &OrderRequest { order: operation.clone() }, &settings()) {
             Err(error)
                 if matches!(error.kind(), Kind::Retry | Kind::NotLeader | Kind::Closed)
                     && began.elapsed() < PATIENCE =>

@@ -1,6 +1,6 @@
 //! `flumen backup`: asks a running node for all that it has, at a pace, and has that written as a data directory.
 
-use super::ask::{self, Ask};
+use super::node_client::{self, NodeClient};
 use crate::cli::node::BackupArgs;
 use crate::exit::Exit;
 use crate::machine;
@@ -72,9 +72,11 @@ impl Remote {
     fn try_fetch(&mut self, request: CopyRequest) -> Result<CopyReply> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => {
-                ask::connect_for(FrameKind::Copy, Ask::connect(&self.servers)?.server(), &ask::settings())?
-            }
+            None => node_client::connect_for(
+                FrameKind::Copy,
+                NodeClient::connect(&self.servers)?.server(),
+                &node_client::settings(),
+            )?,
         };
         if connection.hello().node != self.hello.node {
             return Err(Error::new(
@@ -121,7 +123,7 @@ impl Original for Remote {
 
 /// `flumen backup`
 pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Exit> {
-    let (began, hello) = (Instant::now(), Ask::connect(servers)?.hello().clone());
+    let (began, hello) = (Instant::now(), NodeClient::connect(servers)?.hello().clone());
     let mut remote = Remote {
         servers: servers.clone(),
         hello,

@@ -1,12 +1,12 @@
 //! `flumen cluster status` and `flumen cluster check`: the nodes of a cluster, their leaderships and lag, and what the loss of one
 //! more node would stop.
 
-use super::ask::Ask;
+use super::node_client::NodeClient;
 use super::status::{of_shard, of_shards};
 use crate::cli::cluster::CheckCluster;
 use crate::exit::Exit;
 use crate::health::snapshot::{self, Cluster, Node};
-use crate::health::{self, Question, Verdict};
+use crate::health::{self, Check, Verdict};
 use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
 use flumen_client::Servers;
@@ -24,7 +24,7 @@ struct Status {
 
 /// `flumen cluster status`
 pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
-    let Some(cluster) = Cluster::gather(&of_shards(&mut Ask::connect(servers)?)?) else {
+    let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?) else {
         let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and \
                        others with --join";
         return Err(Error::new(Code::InvalidRequest, message));
@@ -39,8 +39,8 @@ pub(crate) fn check(args: CheckCluster, servers: &Servers, form: Form) -> Result
         let message = "with several servers, name the node to restart, as in `--restart 2`";
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let question = args.restart.map_or(Question::Healthy, Question::Restart);
-    let verdict = health::check(Ask::connect(servers)?.server(), question)?;
+    let question = args.restart.map_or(Check::Healthy, Check::Restart);
+    let verdict = health::check(NodeClient::connect(servers)?.server(), question)?;
     form.answer(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
             (None, true) => "the cluster is healthy".to_owned(),
@@ -60,8 +60,8 @@ pub(super) fn findings(problems: &[String], warnings: &[String]) -> String {
 }
 
 /// Where the nodes of the cluster listen.
-pub(super) fn addresses(ask: &mut Ask) -> Result<Vec<String>> {
-    let cluster = Cluster::of(snapshot::view(&[of_shard(ask, ShardId(0))?]));
+pub(super) fn addresses(node_client: &mut NodeClient) -> Result<Vec<String>> {
+    let cluster = Cluster::of(snapshot::view(&[of_shard(node_client, ShardId(0))?]));
     Ok(cluster.nodes.into_iter().filter(|node| !node.away).filter_map(|node| node.native).collect())
 }
 

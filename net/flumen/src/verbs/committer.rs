@@ -1,7 +1,7 @@
 //! Keeping a named subscription's positions at the node: only those that moved, and again when the connection or the
 //! node went away meanwhile. It must never keep what its caller has not shown.
 
-use super::ask::Ask;
+use super::node_client::NodeClient;
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Kind, Offset, PartitionNumber, RaftGroupId, Result};
 use flumen_wire::{CommitPositionsRequest, Position, TopicMetadata};
@@ -24,21 +24,27 @@ pub(crate) struct OffsetCommitter {
     servers: Servers,
     name: String,
     epochs: BTreeMap<RaftGroupId, u32>,
-    ask: Option<Ask>,
+    node_client: Option<NodeClient>,
     committed: Offsets,
 }
 
 impl OffsetCommitter {
     /// A keeper for a subscription with these committed offsets.
     pub(crate) fn new(
-        ask: Ask,
+        node_client: NodeClient,
         servers: &Servers,
         name: &str,
         topics: &[TopicMetadata],
         committed: Offsets,
     ) -> OffsetCommitter {
         let epochs = topics.iter().flat_map(leader_epochs).collect();
-        OffsetCommitter { servers: servers.clone(), name: name.to_owned(), epochs, ask: Some(ask), committed }
+        OffsetCommitter {
+            servers: servers.clone(),
+            name: name.to_owned(),
+            epochs,
+            node_client: Some(node_client),
+            committed,
+        }
     }
 
     /// A topic's metadata, once it includes an added partition. Offsets can be committed for all of its partitions afterwards.
@@ -48,10 +54,11 @@ impl OffsetCommitter {
         added: PartitionNumber,
         stop: &AtomicBool,
     ) -> Result<TopicMetadata> {
-        let topic = self.with_retries(stop, |ask| {
-            let topic = ask.topic(name)?;
+        let topic = self.with_retries(stop, |node_client| {
+            let topic = node_client.topic(name)?;
             // This node may lag behind the one that the subscriber asks.
-            Ask::partition(&topic, added).map_err(|error| Error::new(Code::NotReady, error.message))?;
+            NodeClient::partition(&topic, added)
+                .map_err(|error| Error::new(Code::NotReady, error.message))?;
             Ok(topic)
         })?;
         self.epochs.extend(leader_epochs(&topic));
@@ -79,24 +86,29 @@ impl OffsetCommitter {
         let positions = changed.iter().map(position).collect();
         let request = CommitPositionsRequest { subscription: self.name.clone(), positions };
         // Committing twice changes nothing.
-        self.with_retries(stop, |ask| ask.node(&request))?;
+        self.with_retries(stop, |node_client| node_client.call(&request))?;
         self.committed.extend(changed);
         Ok(())
     }
 
-    fn with_retries<T>(&mut self, stop: &AtomicBool, call: impl Fn(&mut Ask) -> Result<T>) -> Result<T> {
+    fn with_retries<T>(
+        &mut self,
+        stop: &AtomicBool,
+        call: impl Fn(&mut NodeClient) -> Result<T>,
+    ) -> Result<T> {
         let began = Instant::now();
         loop {
-            let asked = match &mut self.ask {
-                Some(ask) => call(ask),
-                None => Ask::connect(&self.servers).and_then(|ask| call(self.ask.insert(ask))),
+            let asked = match &mut self.node_client {
+                Some(node_client) => call(node_client),
+                None => NodeClient::connect(&self.servers)
+                    .and_then(|node_client| call(self.node_client.insert(node_client))),
             };
             match asked {
                 Err(error)
                     if matches!(error.kind(), Kind::Closed | Kind::Retry)
                         && began.elapsed() < patience(stop) =>
                 {
-                    self.ask = None;
+                    self.node_client = None;
                     std::thread::sleep(AGAIN_AFTER);
                 }
                 answer => return answer,

@@ -4,10 +4,10 @@
 mod bounds;
 mod output;
 
-use super::ask::{Ask, settings};
 use super::committer::{OffsetCommitter, Offsets, patience};
 use super::format::Format;
 use super::group;
+use super::node_client::{NodeClient, settings};
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
@@ -73,24 +73,28 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
         &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
     StallNotes::ExceptUnreachable.enable();
     let stop = stop_on_signals()?;
-    let mut ask = Ask::connect(servers)?;
-    let (topics, mut bounds) = (ask.matching(&args.topics, args.regex)?, Bounds::default());
+    let mut node_client = NodeClient::connect(servers)?;
+    let (topics, mut bounds) = (node_client.matching(&args.topics, args.regex)?, Bounds::default());
     let committed = match (&args.group, &args.subscription) {
-        (Some(name), _) => group::committed_offsets(&mut ask, name)?.unwrap_or_default(),
-        (None, Some(name)) => group::committed_offsets_or_new(&mut ask, name)?,
+        (Some(name), _) => group::committed_offsets(&mut node_client, name)?.unwrap_or_default(),
+        (None, Some(name)) => group::committed_offsets_or_new(&mut node_client, name)?,
         (None, None) => BTreeMap::new(),
     };
     let committed: Offsets = committed.into_values().map(|one| (one.group, one.offset)).collect();
     for topic in &topics {
-        args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
+        args.partition.iter().try_for_each(|number| NodeClient::partition(topic, *number).map(drop))?;
         if args.to_end {
-            bounds.add(&mut ask, topic, args, &committed)?;
+            bounds.add(&mut node_client, topic, args, &committed)?;
         }
     }
     let Bounds { ends, starts, corruption } = bounds;
-    args.group.iter().try_for_each(|name| tell_joiner(&mut ask, name, &topics, &committed, args.from))?;
-    let committer =
-        args.subscription.as_ref().map(|name| OffsetCommitter::new(ask, servers, name, &topics, committed));
+    args.group
+        .iter()
+        .try_for_each(|name| tell_joiner(&mut node_client, name, &topics, &committed, args.from))?;
+    let committer = args
+        .subscription
+        .as_ref()
+        .map(|name| OffsetCommitter::new(node_client, servers, name, &topics, committed));
     let mut reading = Reading {
         args,
         servers,
@@ -130,13 +134,13 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
 
 /// Says what a member may not expect of its group.
 fn tell_joiner(
-    ask: &mut Ask,
+    node_client: &mut NodeClient,
     name: &str,
     topics: &[TopicMetadata],
     committed: &Offsets,
     from: OffsetSpec,
 ) -> Result<()> {
-    if group::readers(ask, name)?.readers > 0 {
+    if group::readers(node_client, name)?.readers > 0 {
         print::note(&format!(
             "note: {name} is being read with --subscription: that reader ends, since only members may commit"
         ));
@@ -170,7 +174,7 @@ fn subscriber(
         OffsetSpec::Start => Start::Earliest,
         OffsetSpec::End => Start::Latest,
         OffsetSpec::Offset(offset) => Start::Offset(offset),
-        OffsetSpec::Time(time) => Start::Time(time.resolve(super::ask::now())),
+        OffsetSpec::Time(time) => Start::Time(time.resolve(super::node_client::now())),
     };
     let client = Client::of_servers(servers.clone(), settings());
     if let Some(group) = &args.group {
@@ -267,7 +271,7 @@ impl Reading<'_> {
     fn bear_silence(&mut self, since: &mut Option<Instant>) -> Result<()> {
         let began = *since.get_or_insert_with(Instant::now);
         if self.args.to_end && began.elapsed() >= SILENCE_MAX {
-            Ask::connect(self.servers)?;
+            NodeClient::connect(self.servers)?;
             *since = None;
         }
         Ok(())
@@ -436,7 +440,7 @@ impl Reading<'_> {
         }
         if !self.ends.is_empty() && !self.is_stopped() {
             let committed =
-                group::committed_offsets(&mut Ask::connect(self.servers)?, name)?.unwrap_or_default();
+                group::committed_offsets(&mut NodeClient::connect(self.servers)?, name)?.unwrap_or_default();
             self.ends.retain(|raft_group, end| {
                 committed.get(raft_group).is_none_or(|committed| committed.offset < *end)
             });

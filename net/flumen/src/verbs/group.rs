@@ -1,6 +1,6 @@
 //! `flumen subscription …`: the positions that a node keeps for readers, how far behind they are, and moving them.
 
-use super::ask::{Ask, now};
+use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Side, Table};
@@ -91,16 +91,16 @@ struct Named {
 
 /// `flumen subscription …`
 pub(crate) fn run(command: &GroupCommand, servers: &Servers, form: Form) -> Result<()> {
-    let mut ask = Ask::connect(servers)?;
+    let mut node_client = NodeClient::connect(servers)?;
     match command {
         GroupCommand::List { long } => {
-            list(&mut ask, *long || form == Form::Json || std::io::stdout().is_terminal(), form)
+            list(&mut node_client, *long || form == Form::Json || std::io::stdout().is_terminal(), form)
         }
-        GroupCommand::Describe { name } => describe(&mut ask, name, form),
-        GroupCommand::Reset(args) => reset(&mut ask, args, form),
+        GroupCommand::Describe { name } => describe(&mut node_client, name, form),
+        GroupCommand::Reset(args) => reset(&mut node_client, args, form),
         GroupCommand::Delete { name } => {
-            check_no_readers(&mut ask, name)?;
-            ask.node(&DeleteSubscriptionRequest { subscription: name.clone() })?;
+            check_no_readers(&mut node_client, name)?;
+            node_client.call(&DeleteSubscriptionRequest { subscription: name.clone() })?;
             form.answer(&Named { name: name.clone() }, |it| {
                 format!("deleted subscription {}\n", escape::line(&it.name))
             });
@@ -109,14 +109,15 @@ pub(crate) fn run(command: &GroupCommand, servers: &Servers, form: Form) -> Resu
     }
 }
 
-fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
-    let mut list = List { subscriptions: ask.node(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
+fn list(node_client: &mut NodeClient, is_long: bool, form: Form) -> Result<()> {
+    let mut list =
+        List { subscriptions: node_client.call(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
     if !is_long {
         form.answer(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
         return Ok(());
     }
-    let topics = ask.topics()?;
-    let states = ask.describe(partitions_of(&topics).map(|(_, _, partition)| partition))?;
+    let topics = node_client.topics()?;
+    let states = node_client.describe(partitions_of(&topics).map(|(_, _, partition)| partition))?;
     let lag = |raft_group: RaftGroupId, at: Option<&CommittedPosition>| {
         let offset = at.map(|at| at.offset).unwrap_or_default();
         states.get(&raft_group).map_or(0, |state| unread(offset, state.log_start, state.high_watermark).1)
@@ -130,7 +131,7 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
     ]);
     for name in &list.subscriptions {
         let (committed_offsets, ReadersReply { members, readers, is_group }) =
-            (committed_offsets(ask, name)?.unwrap_or_default(), readers(ask, name)?);
+            (committed_offsets(node_client, name)?.unwrap_or_default(), readers(node_client, name)?);
         let read = consumed_partitions(&topics, &committed_offsets, is_group);
         let topics: BTreeSet<String> = read.iter().map(|(topic, _, _)| topic.name.clone()).collect();
         let lag_records =
@@ -158,17 +159,18 @@ fn list(ask: &mut Ask, is_long: bool, form: Form) -> Result<()> {
 }
 
 /// Who reads under a name; nobody, as far as an earlier release knows.
-pub(crate) fn readers(ask: &mut Ask, name: &str) -> Result<ReadersReply> {
-    let told = ask.if_newest(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
+pub(crate) fn readers(node_client: &mut NodeClient, name: &str) -> Result<ReadersReply> {
+    let told =
+        node_client.call_if_supported(&ReadersRequest { subscription: name.to_owned(), is_reader: false })?;
     Ok(told.unwrap_or(ReadersReply { members: Vec::new(), readers: 0, is_group: false }))
 }
 
 /// Refuses a change that a running reader would undo. One that has just ended has a moment to be gone.
-fn check_no_readers(ask: &mut Ask, name: &str) -> Result<()> {
+fn check_no_readers(node_client: &mut NodeClient, name: &str) -> Result<()> {
     const MOMENT: Duration = Duration::from_secs(1);
     let began = Instant::now();
     loop {
-        let told = readers(ask, name)?;
+        let told = readers(node_client, name)?;
         match told.members.len() as u64 + u64::from(told.readers) {
             0 => return Ok(()),
             _ if began.elapsed() < MOMENT => std::thread::sleep(MOMENT / 20),
@@ -185,10 +187,10 @@ fn check_no_readers(ask: &mut Ask, name: &str) -> Result<()> {
 
 /// A subscription's positions by group; none when there is no such subscription.
 pub(crate) fn committed_offsets(
-    ask: &mut Ask,
+    node_client: &mut NodeClient,
     name: &str,
 ) -> Result<Option<BTreeMap<RaftGroupId, CommittedPosition>>> {
-    match ask.node(&FetchPositionsRequest { subscription: name.to_owned() }) {
+    match node_client.call(&FetchPositionsRequest { subscription: name.to_owned() }) {
         Ok(reply) => {
             Ok(Some(reply.positions.into_iter().map(|position| (position.group, position)).collect()))
         }
@@ -200,33 +202,33 @@ pub(crate) fn committed_offsets(
 /// The same for a reader, who begins a subscription that is not there. Only then must its name follow the rule: a group of
 /// Kafka's clients may have any.
 pub(crate) fn committed_offsets_or_new(
-    ask: &mut Ask,
+    node_client: &mut NodeClient,
     name: &str,
 ) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
-    match committed_offsets(ask, name)? {
+    match committed_offsets(node_client, name)? {
         Some(committed_offsets) => Ok(committed_offsets),
         None => check_name("subscription", name).map(|()| BTreeMap::new()),
     }
 }
 
-fn known(ask: &mut Ask, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
-    committed_offsets(ask, name)?.ok_or_else(|| {
+fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupId, CommittedPosition>> {
+    committed_offsets(node_client, name)?.ok_or_else(|| {
         let message = format!("there is no subscription {name}; `flumen subscription list` shows all");
         Error::new(Code::UnknownSubscription, message)
     })
 }
 
-fn describe(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
-    let committed_offsets = known(ask, name)?;
-    let topics = ask.topics()?;
-    let ReadersReply { members, readers, is_group } = readers(ask, name)?;
+fn describe(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> {
+    let committed_offsets = known(node_client, name)?;
+    let topics = node_client.topics()?;
+    let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
     let read = consumed_partitions(&topics, &committed_offsets, is_group);
-    let states = ask.describe(read.iter().map(|(_, _, partition)| *partition))?;
+    let states = node_client.describe(read.iter().map(|(_, _, partition)| *partition))?;
     let mut lags = Vec::with_capacity(read.len());
     for (topic, number, partition) in read {
         let Some(state) = states.get(&partition.group) else { continue };
         lags.push(lag(
-            ask,
+            node_client,
             &topic.name,
             number as u32,
             partition,
@@ -277,7 +279,7 @@ fn consumed_partitions<'a>(
 }
 
 fn lag(
-    ask: &mut Ask,
+    node_client: &mut NodeClient,
     topic: &str,
     number: u32,
     partition: &PartitionMetadata,
@@ -286,7 +288,7 @@ fn lag(
 ) -> Result<Lag> {
     let offset = position.map_or(state.log_start, |position| position.offset);
     let (next, lag_records) = unread(offset, state.log_start, state.high_watermark);
-    let waiting = if lag_records > 0 { time_of(ask, partition, next)? } else { None };
+    let waiting = if lag_records > 0 { time_of(node_client, partition, next)? } else { None };
     let age = waiting.map_or(0, |time| now().0.saturating_sub(time.0).max(0));
     Ok(Lag {
         topic: topic.to_owned(),
@@ -303,9 +305,13 @@ fn lag(
 }
 
 /// The time of the first record at an offset or behind it.
-fn time_of(ask: &mut Ask, partition: &PartitionMetadata, offset: Offset) -> Result<Option<UnixMillis>> {
+fn time_of(
+    node_client: &mut NodeClient,
+    partition: &PartitionMetadata,
+    offset: Offset,
+) -> Result<Option<UnixMillis>> {
     let request = FetchRequest { group: partition.group, offset, bytes_max: 1, wait_ms: 0, bytes_min: 0 };
-    let batches = ask.shard(partition.shard, &request)?.batches;
+    let batches = node_client.call_shard(partition.shard, &request)?.batches;
     let mut scratch = Vec::new();
     for batch in Batches::new(&batches) {
         for record in records::open(&batch, &mut scratch, OPENED_BYTES_MAX)? {
@@ -356,30 +362,30 @@ fn behind(records: u64, seconds: f64) -> String {
     if records == 0 { "0 s".to_owned() } else { units::span(Duration::from_secs_f64(seconds)) }
 }
 
-fn reset(ask: &mut Ask, args: &ResetOffsets, form: Form) -> Result<()> {
+fn reset(node_client: &mut NodeClient, args: &ResetOffsets, form: Form) -> Result<()> {
     let topics = match &args.topic {
         Some(topic) => {
-            committed_offsets_or_new(ask, &args.name)?;
-            vec![ask.topic(topic)?]
+            committed_offsets_or_new(node_client, &args.name)?;
+            vec![node_client.topic(topic)?]
         }
         None => {
-            let groups: BTreeSet<RaftGroupId> = known(ask, &args.name)?.into_keys().collect();
-            let mut topics = ask.topics()?;
+            let groups: BTreeSet<RaftGroupId> = known(node_client, &args.name)?.into_keys().collect();
+            let mut topics = node_client.topics()?;
             topics.retain(|topic| topic.partitions.iter().any(|partition| groups.contains(&partition.group)));
             topics
         }
     };
     let mut moved = Moved { name: args.name.clone(), positions: Vec::new() };
-    let known = committed_offsets(ask, &args.name)?.unwrap_or_default();
+    let known = committed_offsets(node_client, &args.name)?.unwrap_or_default();
     let mut committed_offsets = Vec::new();
     for topic in &topics {
-        args.partition.iter().try_for_each(|number| Ask::partition(topic, *number).map(drop))?;
+        args.partition.iter().try_for_each(|number| NodeClient::partition(topic, *number).map(drop))?;
     }
     let is_meant = |number: usize| {
         args.partition.is_empty() || args.partition.iter().any(|meant| meant.0 as usize == number)
     };
     for (topic, number, partition) in partitions_of(&topics).filter(|(_, number, _)| is_meant(*number)) {
-        let offset = checked_offset(ask, topic, number, partition, args)?;
+        let offset = checked_offset(node_client, topic, number, partition, args)?;
         let before = known.get(&partition.group).map_or(Offset(0), |known| known.offset);
         if topic.name == args.name && is_queue(topic) && offset > before {
             let message = format!(
@@ -403,8 +409,11 @@ fn reset(ask: &mut Ask, args: &ResetOffsets, form: Form) -> Result<()> {
     if args.dry_run {
         print::note("note: a dry run: nothing is moved");
     } else {
-        check_no_readers(ask, &args.name)?;
-        ask.node(&CommitPositionsRequest { subscription: args.name.clone(), positions: committed_offsets })?;
+        check_no_readers(node_client, &args.name)?;
+        node_client.call(&CommitPositionsRequest {
+            subscription: args.name.clone(),
+            positions: committed_offsets,
+        })?;
     }
     form.answer(&moved, |moved| {
         let mut table =
@@ -419,14 +428,14 @@ fn reset(ask: &mut Ask, args: &ResetOffsets, form: Form) -> Result<()> {
 
 /// The offset that a reset asks for; one that the partition does not have is refused before anything moves.
 fn checked_offset(
-    ask: &mut Ask,
+    node_client: &mut NodeClient,
     topic: &TopicMetadata,
     number: usize,
     partition: &PartitionMetadata,
     args: &ResetOffsets,
 ) -> Result<Offset> {
-    let offset = ask.resolve(partition, args.to)?;
-    let states = ask.describe([partition])?;
+    let offset = node_client.resolve(partition, args.to)?;
+    let states = node_client.describe([partition])?;
     let Some(state) = states.get(&partition.group) else { return Ok(offset) };
     if state.error.is_some() {
         let message =

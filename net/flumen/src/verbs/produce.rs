@@ -1,8 +1,8 @@
 //! `flumen produce`: each line becomes a record. It ends when every record has its fate, and says how many were
 //! written.
 
-use super::ask::{Ask, settings};
 use super::lines::{Lines, as_text, has_bare_carriage_return, split};
+use super::node_client::{NodeClient, settings};
 use super::status;
 use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
@@ -135,13 +135,13 @@ struct Writing {
 impl Writing {
     fn open(args: &ProduceArgs, servers: &Servers) -> Result<Writing> {
         // Tells a wrong name at once, instead of after the first line.
-        let mut ask = Ask::connect(servers)?;
-        let topic = ask.topic(&args.topic)?;
+        let mut node_client = NodeClient::connect(servers)?;
+        let topic = node_client.topic(&args.topic)?;
         if let Some(number) = args.partition {
-            Ask::partition(&topic, number)?;
+            NodeClient::partition(&topic, number)?;
         }
         let client = Client::of_servers(servers.clone(), settings());
-        let sure_bytes = batch_bytes_max(&mut ask, &topic)? / 2;
+        let sure_bytes = batch_bytes_max(&mut node_client, &topic)? / 2;
         let usual = producer_settings(args);
         let producer =
             client.producer(ProducerSettings { batch_bytes: usual.batch_bytes.min(sure_bytes), ..usual })?;
@@ -270,11 +270,13 @@ impl Writing {
 }
 
 /// The largest batch that a topic takes: its own limit, else its node's. A node of an earlier release does not tell that.
-fn batch_bytes_max(ask: &mut Ask, topic: &TopicMetadata) -> Result<usize> {
+fn batch_bytes_max(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<usize> {
     let own = topic.settings.iter().find(|(key, _)| key == "max.message.bytes");
     let bytes = match own {
         Some((_, bytes)) => bytes.parse().ok(),
-        None => status::of_shard(ask, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize),
+        None => {
+            status::of_shard(node_client, ShardId(0))?["batch_bytes_max"].as_u64().map(|bytes| bytes as usize)
+        }
     };
     Ok(bytes.unwrap_or(Limits::production().batch_bytes_max).min(ORDINARY_BATCH_BYTES_MAX))
 }

@@ -4,8 +4,8 @@ mod redrive;
 mod shell;
 mod worker;
 
-use super::ask::{Ask, now, settings};
 use super::consume;
+use super::node_client::{NodeClient, now, settings};
 use crate::cli::queue::QueueCommand;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
@@ -35,7 +35,7 @@ pub(crate) fn run(command: &QueueCommand, servers: &Servers, form: Form) -> Resu
         QueueCommand::Stats { name } => stats(servers, name.as_deref(), form)?,
         QueueCommand::Dead { name } => return dead(name, servers, form),
         QueueCommand::Redrive { name } => redrive::run(name, servers, form)?,
-        QueueCommand::Purge { name } => purge(&mut Ask::connect(servers)?, name, form)?,
+        QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, form)?,
     }
     Ok(Exit::Ok)
 }
@@ -65,10 +65,10 @@ struct QueueStatsList {
 }
 
 fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
-    let mut ask = Ask::connect(servers)?;
+    let mut node_client = NodeClient::connect(servers)?;
     let mut topics = match name {
-        Some(name) => vec![ask.topic(name)?],
-        None => ask.topics()?,
+        Some(name) => vec![node_client.topic(name)?],
+        None => node_client.topics()?,
     };
     if let Some(topic) = topics.first().filter(|topic| name.is_some() && !is_queue(topic)) {
         return Err(Error::new(Code::InvalidRequest, format!("{} is no queue", topic.name)));
@@ -130,25 +130,25 @@ fn table(stats: &QueueStatsList) -> String {
 /// Dead letters are an ordinary topic's records.
 fn dead(name: &str, servers: &Servers, form: Form) -> Result<Exit> {
     let topic = format!("{DEAD_LETTERS_BEFORE}{name}");
-    let mut ask = Ask::connect(servers)?;
-    let is_known = ask.topics()?.iter().any(|known| known.name == topic);
+    let mut node_client = NodeClient::connect(servers)?;
+    let is_known = node_client.topics()?.iter().any(|known| known.name == topic);
     if !is_known {
         // A queue that has given nothing up has no such topic.
-        return ask.topic(name).map(|_| Exit::Ok);
+        return node_client.topic(name).map(|_| Exit::Ok);
     }
     let args =
         ConsumeArgs { topics: vec![topic], from: OffsetSpec::Start, to_end: true, ..ConsumeArgs::default() };
     consume::run(&args, servers, form)
 }
 
-fn purge(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
-    let topic = ask.topic(name)?;
+fn purge(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> {
+    let topic = node_client.topic(name)?;
     if !is_queue(&topic) {
         let message =
             format!("{name} is no queue, but a topic that others may read: use `flumen topic trim`");
         return Err(Error::new(Code::InvalidRequest, message));
     }
-    let states = ask.describe(&topic.partitions)?;
+    let states = node_client.describe(&topic.partitions)?;
     if states.values().any(|state| state.error.is_some()) {
         let message = format!(
             "failed to purge {name}: a partition is unavailable, so nothing was deleted; see `flumen cluster status`"
@@ -159,7 +159,7 @@ fn purge(ask: &mut Ask, name: &str, form: Form) -> Result<()> {
     for partition in &topic.partitions {
         let Some(state) = states.get(&partition.group) else { continue };
         let trim = TrimRequest { group: partition.group, before_offset: state.high_watermark };
-        let log_start = ask.shard(partition.shard, &trim)?.log_start;
+        let log_start = node_client.call_shard(partition.shard, &trim)?.log_start;
         records += log_start.0.saturating_sub(state.log_start.0);
     }
     let purged = PurgeResult { name: name.to_owned(), records };

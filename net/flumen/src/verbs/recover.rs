@@ -1,6 +1,6 @@
 //! `flumen cluster recover`: says what going on without some nodes may lose, and does it when that is accepted.
 
-use super::ask::{newest, settings};
+use super::node_client::{call_once, settings};
 use crate::print::table::{Side, Table};
 use crate::print::{self, Form, units};
 use flumen_client::{Servers, Settings};
@@ -10,7 +10,7 @@ use flumen_wire::{RECOVERY_CLIENT_ID, RecoverRequest};
 use serde::Serialize;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Serialize)]
 struct Recovery {
@@ -28,10 +28,10 @@ struct Row {
 }
 
 pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: Form) -> Result<()> {
-    let mut recovery = ask(servers, lost, false)?;
+    let mut recovery = request_recovery(servers, lost, false)?;
     if accepts_loss {
         print::note(&recovery.table());
-        recovery = ask(servers, lost, true)?;
+        recovery = request_recovery(servers, lost, true)?;
     }
     form.answer(&recovery, |recovery| match recovery.done {
         true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster \
@@ -44,13 +44,13 @@ pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: 
     Ok(())
 }
 
-fn ask(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> Result<Recovery> {
+fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> Result<Recovery> {
     let settings =
-        Settings { client_id: RECOVERY_CLIENT_ID.to_owned(), request_timeout: PATIENCE, ..settings() };
+        Settings { client_id: RECOVERY_CLIENT_ID.to_owned(), request_timeout: REQUEST_TIMEOUT, ..settings() };
     let request = RecoverRequest { lost: lost.to_vec(), is_confirmed };
     let mut servers = servers.addresses().iter().peekable();
     loop {
-        match newest(servers.next().expect("there is a server to ask"), &request, &settings) {
+        match call_once(servers.next().expect("there is a server to ask"), &request, &settings) {
             Err(error) if error.kind() == Kind::Closed && servers.peek().is_some() => {}
             answer => {
                 return Ok(Recovery {

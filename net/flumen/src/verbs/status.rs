@@ -1,7 +1,7 @@
 //! `flumen status`: who the node is and what each of its shards is doing.
 
-use super::ask::Ask;
 use super::cluster::findings;
+use super::node_client::NodeClient;
 use crate::health::{snapshot, warnings};
 use crate::print::table::{Side, Table};
 use crate::print::{Form, units};
@@ -29,14 +29,14 @@ struct Status {
 
 /// `flumen status`
 pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
-    let mut ask = Ask::connect(servers)?;
-    let topics = ask.topics()?;
-    let shards = of_shards(&mut ask)?;
+    let mut node_client = NodeClient::connect(servers)?;
+    let topics = node_client.topics()?;
+    let shards = of_shards(&mut node_client)?;
     let status = Status {
-        server: ask.server().to_owned(),
-        node: ask.hello().node.to_string(),
+        server: node_client.server().to_owned(),
+        node: node_client.hello().node.to_string(),
         node_id: snapshot::node_id(&shards),
-        version: ask.hello().server_version.clone(),
+        version: node_client.hello().server_version.clone(),
         topics: topics.len(),
         partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
         problems: problems(&shards),
@@ -66,13 +66,13 @@ fn problems(shards: &[Value]) -> Vec<String> {
 }
 
 /// The status of every shard of the node.
-pub(super) fn of_shards(ask: &mut Ask) -> Result<Vec<Value>> {
-    (0..ask.hello().shards).map(|shard| of_shard(ask, ShardId(shard))).collect()
+pub(super) fn of_shards(node_client: &mut NodeClient) -> Result<Vec<Value>> {
+    (0..node_client.hello().shards).map(|shard| of_shard(node_client, ShardId(shard))).collect()
 }
 
 /// What a shard says of itself.
-pub(crate) fn of_shard(ask: &mut Ask, shard: ShardId) -> Result<Value> {
-    parse(shard, &ask.shard(shard, &StatusRequest {})?.json)
+pub(crate) fn of_shard(node_client: &mut NodeClient, shard: ShardId) -> Result<Value> {
+    parse(shard, &node_client.call_shard(shard, &StatusRequest {})?.json)
 }
 
 /// Parses the status of a shard.

@@ -1,7 +1,7 @@
 //! `flumen topic …`: making, showing, changing, trimming and deleting topics.
 
 use super::admin_operations;
-use super::ask::{self, Ask};
+use super::node_client::{self, NodeClient};
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
 use crate::print::table::{Side, Table};
@@ -130,28 +130,31 @@ struct Trimmed {
 
 /// `flumen topic …`
 pub(crate) fn run(command: &TopicCommand, servers: &Servers, form: Form) -> Result<()> {
-    let mut ask = Ask::connect(servers)?;
+    let mut node_client = NodeClient::connect(servers)?;
     match command {
-        TopicCommand::Create(args) => create(&mut ask, args, form),
-        TopicCommand::List => list(&mut ask, form),
-        TopicCommand::Describe { name } => describe(&mut ask, name.as_ref(), form),
-        TopicCommand::Alter(args) => alter(&mut ask, args, form),
-        TopicCommand::Trim(args) => trim(&mut ask, args, form),
-        TopicCommand::Delete(args) => delete(&mut ask, args, form),
+        TopicCommand::Create(args) => create(&mut node_client, args, form),
+        TopicCommand::List => list(&mut node_client, form),
+        TopicCommand::Describe { name } => describe(&mut node_client, name.as_ref(), form),
+        TopicCommand::Alter(args) => alter(&mut node_client, args, form),
+        TopicCommand::Trim(args) => trim(&mut node_client, args, form),
+        TopicCommand::Delete(args) => delete(&mut node_client, args, form),
     }
 }
 
-fn delete(ask: &mut Ask, args: &DeleteTopics, form: Form) -> Result<()> {
+fn delete(node_client: &mut NodeClient, args: &DeleteTopics, form: Form) -> Result<()> {
     let deleted = |topic: &Named| format!("deleted {}\n", topic.name);
     if let [name] = &args.topics[..]
         && pattern(name, args.regex)?.is_none()
     {
-        ask.node(&DeleteTopicRequest { name: name.clone() })?;
+        node_client.call(&DeleteTopicRequest { name: name.clone() })?;
         form.answer(&Named { name: name.clone() }, deleted);
         return Ok(());
     }
-    let topics: Vec<_> =
-        ask.matching(&args.topics, args.regex)?.into_iter().map(|topic| Named { name: topic.name }).collect();
+    let topics: Vec<_> = node_client
+        .matching(&args.topics, args.regex)?
+        .into_iter()
+        .map(|topic| Named { name: topic.name })
+        .collect();
     if !args.yes {
         topics.iter().for_each(|topic| print::note(&format!("  {}", topic.name)));
         if !print::agrees(&format!(
@@ -166,13 +169,13 @@ fn delete(ask: &mut Ask, args: &DeleteTopics, form: Form) -> Result<()> {
     }
     let mut done = List { topics: Vec::new() };
     let ended = topics.into_iter().try_for_each(|topic| {
-        ask.node(&DeleteTopicRequest { name: topic.name.clone() }).map(|_| done.topics.push(topic))
+        node_client.call(&DeleteTopicRequest { name: topic.name.clone() }).map(|_| done.topics.push(topic))
     });
     form.answer(&done, |done| done.topics.iter().map(deleted).collect());
     ended
 }
 
-fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
+fn create(node_client: &mut NodeClient, args: &CreateTopic, form: Form) -> Result<()> {
     let queue = args.queue.then(|| ("queue".to_owned(), "true".to_owned()));
     let set = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
     let replicas = args.replicas.map(|replicas| ("replication.factor".to_owned(), replicas.to_string()));
@@ -181,11 +184,11 @@ fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
         CreateTopicRequest { name: args.name.clone(), partitions: args.partitions.unwrap_or(1), settings };
     let by_default = match args.partitions {
         Some(_) => None,
-        None => ask.if_newest(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
+        None => node_client.call_if_supported(&CreateTopicRequest { partitions: 0, ..request.clone() })?,
     };
     let (id, partitions) = match by_default {
-        Some(made) => (made.id.to_string(), ask.topic(&args.name)?.partitions.len() as u32),
-        None => (ask.node(&request)?.id.to_string(), request.partitions),
+        Some(made) => (made.id.to_string(), node_client.topic(&args.name)?.partitions.len() as u32),
+        None => (node_client.call(&request)?.id.to_string(), request.partitions),
     };
     let created = Created { name: args.name.clone(), id, partitions };
     form.answer(&created, |topic| {
@@ -194,37 +197,41 @@ fn create(ask: &mut Ask, args: &CreateTopic, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn alter(ask: &mut Ask, args: &AlterTopic, form: Form) -> Result<()> {
-    ask.node(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
+fn alter(node_client: &mut NodeClient, args: &AlterTopic, form: Form) -> Result<()> {
+    node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
     if let Some(partitions) = args.partitions
-        && ask.topic(&args.name)?.partitions.len() != partitions as usize
+        && node_client.topic(&args.name)?.partitions.len() != partitions as usize
     {
-        ask::newest(
-            ask.server(),
+        node_client::call_once(
+            node_client.server(),
             &GrowTopicRequest { name: args.name.clone(), partitions },
-            &ask::settings(),
+            &node_client::settings(),
         )?;
     }
     if let Some(replicas) = args.replicas {
-        admin_operations::submit_and_wait(ask, &Order::Replicate(args.name.clone(), replicas), args.wait)?;
+        admin_operations::submit_and_wait(
+            node_client,
+            &Order::Replicate(args.name.clone(), replicas),
+            args.wait,
+        )?;
     }
     form.answer(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
     Ok(())
 }
 
-fn trim(ask: &mut Ask, args: &TrimTopic, form: Form) -> Result<()> {
-    let topic = ask.topic(&args.name)?;
-    let partition = Ask::partition(&topic, args.partition)?;
+fn trim(node_client: &mut NodeClient, args: &TrimTopic, form: Form) -> Result<()> {
+    let topic = node_client.topic(&args.name)?;
+    let partition = NodeClient::partition(&topic, args.partition)?;
     let request = TrimRequest { group: partition.group, before_offset: args.before };
-    let log_start = ask.shard(partition.shard, &request)?.log_start.0;
+    let log_start = node_client.call_shard(partition.shard, &request)?.log_start.0;
     let trimmed = Trimmed { name: args.name.clone(), partition: args.partition.0, log_start };
     form.answer(&trimmed, |it| format!("{}/{} begins at offset {}\n", it.name, it.partition, it.log_start));
     Ok(())
 }
 
-fn list(ask: &mut Ask, form: Form) -> Result<()> {
-    let topics = ask.topics()?;
-    let states = ask.describe(topics.iter().flat_map(|topic| &topic.partitions))?;
+fn list(node_client: &mut NodeClient, form: Form) -> Result<()> {
+    let topics = node_client.topics()?;
+    let states = node_client.describe(topics.iter().flat_map(|topic| &topic.partitions))?;
     let listed = |topic: TopicMetadata| {
         let states: Vec<&GroupDescription> =
             topic.partitions.iter().filter_map(|partition| states.get(&partition.group)).collect();
@@ -269,12 +276,13 @@ fn list(ask: &mut Ask, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn describe(ask: &mut Ask, name: Option<&String>, form: Form) -> Result<()> {
+fn describe(node_client: &mut NodeClient, name: Option<&String>, form: Form) -> Result<()> {
     let topics = match name {
-        Some(name) => ask.matching(std::slice::from_ref(name), false)?,
-        None => ask.topics()?,
+        Some(name) => node_client.matching(std::slice::from_ref(name), false)?,
+        None => node_client.topics()?,
     };
-    let all = List { topics: topics.iter().map(|topic| described(ask, topic)).collect::<Result<_>>()? };
+    let all =
+        List { topics: topics.iter().map(|topic| described(node_client, topic)).collect::<Result<_>>()? };
     match &all.topics[..] {
         [only] if Some(&only.name) == name => form.answer(only, Described::text),
         _ => form.answer(&all, |all| all.topics.iter().map(Described::text).collect::<Vec<_>>().join("\n")),
@@ -282,10 +290,10 @@ fn describe(ask: &mut Ask, name: Option<&String>, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn described(ask: &mut Ask, topic: &TopicMetadata) -> Result<Described> {
-    let states = ask.describe(&topic.partitions)?;
-    let placed = ask
-        .if_newest(&ReplicasRequest { topic: topic.name.clone() })?
+fn described(node_client: &mut NodeClient, topic: &TopicMetadata) -> Result<Described> {
+    let states = node_client.describe(&topic.partitions)?;
+    let placed = node_client
+        .call_if_supported(&ReplicasRequest { topic: topic.name.clone() })?
         .map(|told| told.partitions)
         .unwrap_or_default();
     let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -293,9 +301,10 @@ fn described(ask: &mut Ask, topic: &TopicMetadata) -> Result<Described> {
         let mut shown = Partition::of(number as u32, partition, states.get(&partition.group));
         shown.placed = placed.get(number).map(Placed::of);
         if shown.records > 0 {
-            let of = OffsetOf::Time(UnixMillis(ask::now().0 + FUTURE_TIMESTAMP_MS));
+            let of = OffsetOf::Time(UnixMillis(node_client::now().0 + FUTURE_TIMESTAMP_MS));
             // A partition that cannot be searched, such as a corrupt one, is still described.
-            if let Ok(found) = ask.shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })
+            if let Ok(found) =
+                node_client.call_shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })
             {
                 shown.future_offset = found.offset.map(|offset| offset.0);
                 shown.future_timestamp_ms = found.offset.and(found.timestamp).map(|time| time.0);

@@ -2,7 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{Node, said, send_signal, until};
-use crate::{ask, ask_until, value};
+use crate::{http_request, request_until, value};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
@@ -13,7 +13,7 @@ fn check(node: &Node, args: &[&str]) -> i32 {
 }
 
 fn probe(cluster: &Cluster, id: usize, path: &str) -> u16 {
-    ask(&cluster.addresses(id).http, &format!("GET {path}")).0
+    http_request(&cluster.addresses(id).http, &format!("GET {path}")).0
 }
 
 fn wait_healthy(cluster: &Cluster) {
@@ -51,12 +51,12 @@ fn no_other_node_may_restart_while_one_is_down_or_catching_up() {
     assert!(third()["behind"].as_u64() > Some(0) && third()["out_of_sync"].as_u64() > Some(0));
     assert_eq!((check(cluster.node(1), &["--restart", "2"]), probe(&cluster, 1, "/restartz")), (75, 503));
     until("the node that catches up may restart", || probe(&cluster, 3, "/restartz") == 200);
-    ask_until(&cluster.addresses(3).http, "GET /metrics", |_, metrics| {
+    request_until(&cluster.addresses(3).http, "GET /metrics", |_, metrics| {
         metrics.contains("flumen_replicas_catching_up{shard=\"0\"} 1")
             && value(metrics, "flumen_catch_up_remaining_records{shard=\"0\"}") > 0.0
     });
     until("the leader reports the replica", || {
-        let metrics = [1, 2].map(|id| ask(&cluster.addresses(id).http, "GET /metrics").1).concat();
+        let metrics = [1, 2].map(|id| http_request(&cluster.addresses(id).http, "GET /metrics").1).concat();
         metrics.contains("flumen_replicas_out_of_sync{shard=\"0\",node=\"3\"} 1")
     });
 
@@ -78,7 +78,7 @@ fn a_node_that_hears_no_other_fails_the_check_and_shows_unknown_values_as_unknow
     }
     assert_eq!(probe(&cluster, 1, "/restartz"), 503);
     until("the node notices", || node.json(&["status"])["problems"].as_array().unwrap().len() == 2);
-    ask_until(&cluster.addresses(1).http, "GET /readyz", |status, body| {
+    request_until(&cluster.addresses(1).http, "GET /readyz", |status, body| {
         status == 200
             && serde_json::from_str::<Value>(body).unwrap()["reasons"].as_array().unwrap().len() == 2
     });
@@ -121,7 +121,7 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
     node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "one"]);
     let holder = replicas("one")[0][0].as_u64().unwrap() as usize;
     let all_metrics = |cluster: &Cluster, ids: &[usize]| -> String {
-        ids.iter().map(|id| ask(&cluster.addresses(*id).http, "GET /metrics").1).collect()
+        ids.iter().map(|id| http_request(&cluster.addresses(*id).http, "GET /metrics").1).collect()
     };
     until("the lag is 1", || all_metrics(&cluster, &[1, 2, 3]).contains("lag_records{group=\"billing\"} 1"));
     cluster.take(holder).kill();
@@ -158,13 +158,14 @@ fn mismatched_defaults_held_deletions_and_future_timestamps_are_shown() {
             && status["nodes"][0]["clock_skew_ms"].is_i64()
             && status["warnings"].as_array().unwrap().len() == 3
     });
-    ask_until(&cluster.addresses(1).http, "GET /metrics", |_, metrics| {
+    request_until(&cluster.addresses(1).http, "GET /metrics", |_, metrics| {
         metrics.contains("flumen_config_mismatches 1")
             && value(metrics, "flumen_retention_held_bytes{shard=\"0\",reason=\"defaults_mismatch\"}") > 0.0
             && value(metrics, "flumen_clock_skew_seconds").abs() < 10.0
     });
     until("its leader counts the partition", || {
-        let metrics = [1, 2, 3].map(|id| ask(&cluster.addresses(id).http, "GET /metrics").1).concat();
+        let metrics =
+            [1, 2, 3].map(|id| http_request(&cluster.addresses(id).http, "GET /metrics").1).concat();
         metrics.contains("flumen_partitions_with_future_timestamps{shard=\"0\"} 1")
     });
     let future =

@@ -1,7 +1,7 @@
 //! Consumer groups as operators see them: their lag, and their names.
 
 use crate::common::{FLUMEN, Node, feed, said, start_command_with};
-use crate::{ask_until, http_of, value};
+use crate::{http_of, request_until, value};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::process::Command;
@@ -17,7 +17,7 @@ fn the_lag_metric_counts_partitions_without_a_commit_as_describe_does() {
     node.ok(&["subscription", "reset", "chosen", "--to", "end", "--topic", "orders"]);
     node.ok(&["topic", "alter", "orders", "--partitions", "2"]);
     node.produce(&["orders", "--partition", "1"], "a\nb\nc\n");
-    let metrics = ask_until(http_of(&node), "GET /metrics", |_, metrics| metrics.contains("billing"));
+    let metrics = request_until(http_of(&node), "GET /metrics", |_, metrics| metrics.contains("billing"));
     for (name, lag) in [("billing", 3), ("chosen", 0)] {
         assert_eq!(node.json(&["group", "describe", name])["lag_records"], lag);
         assert_eq!(value(&metrics, &format!("flumen_group_lag_records{{group=\"{name}\"}}")), f64::from(lag));

@@ -12,12 +12,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 /// The answer to one request: its status and its body.
-fn ask(address: &str, request: &str) -> (u16, String) {
+fn http_request(address: &str, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "{request} HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -33,16 +33,16 @@ fn value(metrics: &str, sample: &str) -> f64 {
 }
 
 /// Asks until the answer is as wanted: a core that was held up is left out of one answer, and is in the next.
-fn ask_until(http: &str, request: &str, is_wanted: impl Fn(u16, &str) -> bool) -> String {
-    let mut said = (0, String::new());
+fn request_until(http: &str, request: &str, is_wanted: impl Fn(u16, &str) -> bool) -> String {
+    let mut response = (0, String::new());
     for _ in 0..600 {
-        said = ask(http, request);
-        if is_wanted(said.0, &said.1) {
-            return said.1;
+        response = http_request(http, request);
+        if is_wanted(response.0, &response.1) {
+            return response.1;
         }
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
-    panic!("{request} says for ever: {said:?}");
+    panic!("{request} says for ever: {response:?}");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
     assert!(!refused.status.success(), "{}", said(&refused));
 
     let all = ["flumen_journal_writes_total{shard=\"0\"}", "flumen_journal_writes_total{shard=\"1\"}"];
-    let metrics = ask_until(http, "GET /metrics", |status, metrics| {
+    let metrics = request_until(http, "GET /metrics", |status, metrics| {
         status == 200
             && all.iter().all(|sample| metrics.contains(sample))
             && metrics.contains("group=\"billing\"")
@@ -85,13 +85,13 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
     let printed = node.ok(&["--version"]);
     assert!(printed.contains(version) && printed.contains(commit), "{printed}");
 
-    assert_eq!((ask(http, "GET /clusterz").0, ask(http, "GET /restartz").0), (200, 200));
-    assert_eq!(ask(http, "GET /healthz"), (200, "ok\n".to_owned()));
-    ask_until(http, "GET /readyz", |status, health| {
+    assert_eq!((http_request(http, "GET /clusterz").0, http_request(http, "GET /restartz").0), (200, 200));
+    assert_eq!(http_request(http, "GET /healthz"), (200, "ok\n".to_owned()));
+    request_until(http, "GET /readyz", |status, health| {
         (status, health) == (200, "{\"ready\":true,\"reasons\":[]}\n")
     });
-    assert_eq!(ask(http, "GET /").0, 404);
-    assert_eq!(ask(http, "POST /metrics").0, 405);
+    assert_eq!(http_request(http, "GET /").0, 404);
+    assert_eq!(http_request(http, "POST /metrics").0, 405);
     let (status, _, err) = node.terminate();
     assert_eq!(status.code(), Some(0), "{err}");
 }
@@ -109,9 +109,9 @@ fn a_node_whose_disk_is_full_stays_ready_for_readers_and_says_why_it_takes_no_re
     let http = http_of(&node);
     let full = "{\"ready\":true,\"reasons\":[\"shard 0 refuses records: its disk is full\"]}\n";
     // The free space is first looked at in the background.
-    ask_until(http, "GET /readyz", |status, health| (status, health) == (200, full));
+    request_until(http, "GET /readyz", |status, health| (status, health) == (200, full));
     assert_eq!(
-        (ask(http, "GET /clusterz").0, node.run(&["cluster", "check"]).status.code()),
+        (http_request(http, "GET /clusterz").0, node.run(&["cluster", "check"]).status.code()),
         (503, Some(75))
     );
 }

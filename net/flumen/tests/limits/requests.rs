@@ -31,7 +31,7 @@ impl Client {
     }
 
     /// Sends a request whose response must be small.
-    fn ask<R: Decodable>(&mut self, api: Api, version: i16, request: &impl Encodable) -> R {
+    fn call<R: Decodable>(&mut self, api: Api, version: i16, request: &impl Encodable) -> R {
         let (header, response) = self.exchange(api, version, request);
         assert!(response.len() <= RESPONSE_BYTES_MAX, "{api:?}: {} bytes", response.len());
         client::read_answer(header, response).unwrap()
@@ -68,7 +68,7 @@ fn capped_node() -> (tempfile::TempDir, Node, Client) {
     let commit = OffsetCommitRequest::default()
         .with_group_id(GroupId(text("g")))
         .with_topics(vec![topic.with_partitions((0..PARTITIONS).map(partition).collect())]);
-    let committed: OffsetCommitResponse = client.ask(Api::OffsetCommit, 8, &commit);
+    let committed: OffsetCommitResponse = client.call(Api::OffsetCommit, 8, &commit);
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
 
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
@@ -86,7 +86,7 @@ fn repeating_a_topic_gives_a_bounded_response() {
     let (_directory, _node, mut client) = capped_node();
     let named = metadata_request::MetadataRequestTopic::default().with_name(Some(topic()));
     let request = MetadataRequest::default().with_topics(Some(vec![named; REPEATS]));
-    let metadata: MetadataResponse = client.ask(Api::Metadata, 9, &request);
+    let metadata: MetadataResponse = client.call(Api::Metadata, 9, &request);
     assert_eq!(metadata.topics[0].partitions.len(), PARTITIONS as usize);
 }
 
@@ -100,7 +100,7 @@ fn repeating_a_resource_gives_a_bounded_response_that_has_every_resource() {
     let mut resources = vec![resource(2, "t"); REPEATS];
     resources.push(resource(4, "1"));
     let request = DescribeConfigsRequest::default().with_resources(resources).with_include_synonyms(true);
-    let described: DescribeConfigsResponse = client.ask(Api::DescribeConfigs, 4, &request);
+    let described: DescribeConfigsResponse = client.call(Api::DescribeConfigs, 4, &request);
     assert!(described.results.iter().all(|result| !result.configs.is_empty()));
     assert_eq!((described.results[1].resource_type, described.results.last().unwrap().resource_type), (2, 4));
 }
@@ -114,7 +114,7 @@ fn repeating_committed_offsets_gives_a_bounded_response() {
     for (topics, partitions) in [(None, PARTITIONS as usize), (first, 10)] {
         let request =
             OffsetFetchRequest::default().with_groups(vec![group.clone().with_topics(topics); 3000]);
-        let fetched: OffsetFetchResponse = client.ask(Api::OffsetFetch, 8, &request);
+        let fetched: OffsetFetchResponse = client.call(Api::OffsetFetch, 8, &request);
         assert_eq!(fetched.groups[0].topics[0].partitions.len(), partitions);
     }
 }
@@ -125,21 +125,21 @@ fn repeating_a_group_gives_a_bounded_response_and_a_huge_pattern_is_refused() {
     let names = (0..500).map(|number| TopicName(text(format!("{number:0200}"))));
     let request = join("large").with_subscribed_topic_names(Some(names.collect()));
     assert_eq!(
-        client.ask::<ConsumerGroupHeartbeatResponse>(Api::ConsumerGroupHeartbeat, 1, &request).error_code,
+        client.call::<ConsumerGroupHeartbeatResponse>(Api::ConsumerGroupHeartbeat, 1, &request).error_code,
         0
     );
     let groups = vec![GroupId(text("large")); REPEATS];
     let request = DescribeGroupsRequest::default().with_groups(groups.clone());
     assert_eq!(
-        client.ask::<DescribeGroupsResponse>(Api::DescribeGroups, 5, &request).groups[0].members.len(),
+        client.call::<DescribeGroupsResponse>(Api::DescribeGroups, 5, &request).groups[0].members.len(),
         1
     );
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(groups);
-    let described: ConsumerGroupDescribeResponse = client.ask(Api::ConsumerGroupDescribe, 1, &request);
+    let described: ConsumerGroupDescribeResponse = client.call(Api::ConsumerGroupDescribe, 1, &request);
     assert_eq!(described.groups[0].members.len(), 1);
 
     let request = join("pattern").with_subscribed_topic_regex(Some(text(r"[\w.]|".repeat(1 << 18))));
-    let refused: ConsumerGroupHeartbeatResponse = client.ask(Api::ConsumerGroupHeartbeat, 1, &request);
+    let refused: ConsumerGroupHeartbeatResponse = client.call(Api::ConsumerGroupHeartbeat, 1, &request);
     assert_eq!(refused.error_code, INVALID_REGULAR_EXPRESSION);
 }
 
@@ -152,6 +152,6 @@ fn hundreds_of_thousands_of_unknown_names_are_all_answered() {
     let (header, response) = client.exchange(Api::DescribeGroups, 6, &request);
     assert_eq!(client::read_answer::<DescribeGroupsResponse>(header, response).unwrap().groups.len(), COUNT);
     let deleted: DeleteGroupsResponse =
-        client.ask(Api::DeleteGroups, 2, &DeleteGroupsRequest::default().with_groups_names(groups));
+        client.call(Api::DeleteGroups, 2, &DeleteGroupsRequest::default().with_groups_names(groups));
     assert_eq!(deleted.results.iter().filter(|result| result.error_code != 0).count(), COUNT);
 }

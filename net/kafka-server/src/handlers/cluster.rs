@@ -1,6 +1,6 @@
 //! What the node says of itself: its APIs, its brokers and their disk, who coordinates, and ids for producers.
 
-use super::metadata::{CLUSTER_OPERATIONS, NOT_ASKED};
+use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_OMITTED};
 use crate::connection::Connection;
 use crate::handlers::{outcome, partition, text};
 use crate::setup::Broker;
@@ -95,12 +95,16 @@ impl<B: IoBackend> Connection<B> {
                 .with_host(text(broker.host.as_str()))
                 .with_port(i32::from(broker.port))
         });
-        let asked = request.include_cluster_authorized_operations;
+        let requested = request.include_cluster_authorized_operations;
         response
             .with_cluster_id(text(self.setup.cluster.as_str()))
             .with_controller_id(known.controller())
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(if asked { CLUSTER_OPERATIONS } else { NOT_ASKED })
+            .with_cluster_authorized_operations(if requested {
+                CLUSTER_OPERATIONS
+            } else {
+                OPERATIONS_OMITTED
+            })
     }
 
     /// What lies on disk. With a broker for each core a partition is shown by its owner alone, and the size of the disk by the
@@ -180,7 +184,7 @@ impl<B: IoBackend> Connection<B> {
         if request.transactional_id.is_some() {
             return refused.with_error_code(NOT_ALLOWED);
         }
-        match self.router().ask_controller(NewProducer).await {
+        match self.router().call_controller(NewProducer).await {
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id.0)).with_producer_epoch(0)
             }

@@ -142,7 +142,7 @@ impl<B: IoBackend> Connection<B> {
                 GROUP if groups_left == 0 => {
                     Err(Error::new(Code::InvalidRequest, "name fewer groups in one request"))
                 }
-                _ => self.settings_asked(&resource).await,
+                _ => self.requested_settings(&resource).await,
             };
             groups_left = groups_left.saturating_sub(usize::from(kind == GROUP));
             let (exists, (code, message)) = (found.is_ok(), outcome(Api::DescribeConfigs, &found));
@@ -164,7 +164,7 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| DescribeConfigsResponse::default().with_results(results))
     }
 
-    async fn settings_asked(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
+    async fn requested_settings(&self, resource: &DescribeConfigsResource) -> Result<Vec<Shown>> {
         let name = resource.resource_name.as_str();
         match resource.resource_type {
             TOPIC => {
@@ -206,14 +206,14 @@ impl<B: IoBackend> Connection<B> {
                 let value = config.value.as_ref().map(|value| value.as_str().to_owned());
                 (config.name.as_str().to_owned(), value.map_or(Change::Unset, Change::Set))
             });
-            let asked = Alteration {
+            let requested = Alteration {
                 kind: resource.resource_type,
                 name: resource.resource_name.as_str().to_owned(),
                 changes: changes.collect(),
                 replace: true,
                 rehearse: request.validate_only,
             };
-            let (code, message) = outcome(Api::AlterConfigs, &self.alter(asked).await);
+            let (code, message) = outcome(Api::AlterConfigs, &self.alter(requested).await);
             let result = alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message)
@@ -242,14 +242,14 @@ impl<B: IoBackend> Connection<B> {
             let altered = match changes.collect::<Result<Vec<_>>>() {
                 Err(error) => Err(error),
                 Ok(changes) => {
-                    let asked = Alteration {
+                    let requested = Alteration {
                         kind: resource.resource_type,
                         name: resource.resource_name.as_str().to_owned(),
                         changes,
                         replace: false,
                         rehearse: request.validate_only,
                     };
-                    self.alter(asked).await
+                    self.alter(requested).await
                 }
             };
             let (code, message) = outcome(Api::IncrementalAlterConfigs, &altered);
@@ -264,11 +264,11 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Changes a topic's settings, all or none.
-    async fn alter(&self, asked: Alteration) -> Result<()> {
-        if asked.kind == BROKER {
-            return self.alter_broker(asked).await;
+    async fn alter(&self, requested: Alteration) -> Result<()> {
+        if requested.kind == BROKER {
+            return self.alter_broker(requested).await;
         }
-        let Alteration { kind, name, changes, replace, rehearse } = asked;
+        let Alteration { kind, name, changes, replace, rehearse } = requested;
         if kind == GROUP {
             return self.alter_group(&name, changes, replace, rehearse).await;
         }
@@ -279,7 +279,7 @@ impl<B: IoBackend> Connection<B> {
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
             return Err(Error::new(Code::InvalidRequest, "name each setting of a topic once in a request"));
         }
-        self.router().ask_controller(AlterTopic { name, changes, replace, rehearse }).await
+        self.router().call_controller(AlterTopic { name, changes, replace, rehearse }).await
     }
 }
 

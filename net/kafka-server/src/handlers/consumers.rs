@@ -50,7 +50,7 @@ impl<B: IoBackend> Connection<B> {
             topics.map(|topic| (TopicId(topic.topic_id), numbers(topic.partitions).collect())).collect()
         });
         let names = |topics: Vec<TopicName>| topics.iter().map(|topic| owned(topic)).collect();
-        let question = groups::ConsumerHeartbeat {
+        let coordinator_request = groups::ConsumerHeartbeat {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
@@ -63,7 +63,7 @@ impl<B: IoBackend> Connection<B> {
             assignor: owned_option(&request.server_assignor),
             owned: has,
         };
-        let heard = match self.router().ask_groups(question).await {
+        let heard = match self.router().call_coordinator(coordinator_request).await {
             Ok(heard) => heard,
             Err(error) => return refused(code_on(Api::ConsumerGroupHeartbeat, &error), &error.message),
         };

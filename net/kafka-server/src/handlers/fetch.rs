@@ -94,9 +94,9 @@ impl<B: IoBackend> Connection<B> {
     fn errands(&self, wanted: &Wanted, fetched: &mut [PartAnswer]) -> Errands {
         let mut errands = Errands::new();
         let mut places = 0..;
-        for asked in &wanted.request.topics {
-            let topic = self.topic(&asked.topic);
-            for (part, place) in asked.partitions.iter().zip(&mut places) {
+        for requested in &wanted.request.topics {
+            let topic = self.topic(&requested.topic);
+            for (part, place) in requested.partitions.iter().zip(&mut places) {
                 let known =
                     topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, part.number));
                 let here = known.and_then(|partition| Ok((self.shard_of(partition)?, partition.raft_group)));
@@ -211,18 +211,18 @@ fn fit(fetched: &mut [PartAnswer], line: &[u64], bytes_max: usize) {
 
 fn reply(header: Header, wanted: &Wanted, fetched: Vec<PartAnswer>) -> FetchReply {
     let mut fetched = fetched.into_iter();
-    let news = wanted.request.topics.iter().map(|asked| {
-        let parts = asked.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_known);
-        (&asked.topic, parts.collect::<Vec<_>>())
+    let news = wanted.request.topics.iter().map(|requested| {
+        let parts = requested.partitions.iter().zip(&mut fetched).filter(|(_, part)| !part.is_known);
+        (&requested.topic, parts.collect::<Vec<_>>())
     });
     let news: Vec<_> = news.filter(|(_, parts)| !parts.is_empty()).collect();
     let mut reply = FetchReply::new(header, codes::NONE, wanted.session, news.len());
     for (topic, parts) in news {
         reply.topic(topic, parts.len());
-        for (asked, part) in parts {
+        for (requested, part) in parts {
             let offset = |offset: Offset| if part.error == codes::NONE { signed(offset.0) } else { -1 };
             let head = Fetched {
-                number: asked.number,
+                number: requested.number,
                 error: part.error,
                 high_watermark: offset(part.high_watermark),
                 log_start: offset(part.log_start),

@@ -7,8 +7,8 @@ use crate::connection::Connection;
 use crate::handlers::{code_of, text};
 use bytes::Bytes;
 use flumen_engine::groups::{
-    self, ConsumerStatus, GroupListing, GroupStatus, Join, JoinGroup, Joined, Leave, LeaveGroup, Protocol,
-    Question, SyncGroup,
+    self, ConsumerStatus, GroupListing, GroupRequest, GroupStatus, Join, JoinGroup, Joined, Leave,
+    LeaveGroup, Protocol, SyncGroup,
 };
 use flumen_io::{IoBackend, Stream};
 use flumen_kafka::client::Encodable;
@@ -56,7 +56,7 @@ impl<B: IoBackend> Connection<B> {
                 name: protocol.name.as_str().into(),
                 metadata: Bytes::copy_from_slice(&protocol.metadata),
             };
-        let question = JoinGroup {
+        let coordinator_request = JoinGroup {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             instance: owned_option(&request.group_instance_id),
@@ -76,7 +76,7 @@ impl<B: IoBackend> Connection<B> {
             .with_generation_id(-1)
             .with_protocol_name((version < 7).then(StrBytes::new))
             .with_member_id(request.member_id);
-        match self.router().ask_groups(question).await {
+        match self.router().call_coordinator(coordinator_request).await {
             Ok(Join::Joined(joined)) => joined_response(joined),
             Ok(Join::WithId(member)) => {
                 refused.with_error_code(codes::MEMBER_ID_REQUIRED).with_member_id(text(member))
@@ -92,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
         _version: i16,
     ) -> SyncGroupResponse {
         let assigned = request.assignments.iter();
-        let question = SyncGroup {
+        let coordinator_request = SyncGroup {
             group: owned(&request.group_id),
             generation: request.generation_id,
             member: owned(&request.member_id),
@@ -103,7 +103,7 @@ impl<B: IoBackend> Connection<B> {
                 .map(|one| (owned(&one.member_id), Bytes::copy_from_slice(&one.assignment)))
                 .collect(),
         };
-        match self.router().ask_groups(question).await {
+        match self.router().call_coordinator(coordinator_request).await {
             Ok(synced) => SyncGroupResponse::default()
                 .with_protocol_type(Some(text(synced.protocol_type)))
                 .with_protocol_name(Some(text(synced.protocol)))
@@ -117,13 +117,13 @@ impl<B: IoBackend> Connection<B> {
         request: HeartbeatRequest,
         _version: i16,
     ) -> HeartbeatResponse {
-        let question = groups::Heartbeat {
+        let coordinator_request = groups::Heartbeat {
             group: owned(&request.group_id),
             generation: request.generation_id,
             member: owned(&request.member_id),
             instance: owned_option(&request.group_instance_id),
         };
-        let heard = self.router().ask_groups(question).await;
+        let heard = self.router().call_coordinator(coordinator_request).await;
         HeartbeatResponse::default().with_error_code(code_of(Api::Heartbeat, &heard))
     }
 
@@ -143,7 +143,8 @@ impl<B: IoBackend> Connection<B> {
                 named.map(|one| leaves(&one.member_id, &one.group_instance_id)).collect()
             }
         };
-        let left = self.router().ask_groups(LeaveGroup { group: owned(&request.group_id), members }).await;
+        let left =
+            self.router().call_coordinator(LeaveGroup { group: owned(&request.group_id), members }).await;
         let response = LeaveGroupResponse::default();
         match left {
             Err(error) => response.with_error_code(code_on(Api::LeaveGroup, &error)),
@@ -207,8 +208,8 @@ impl<B: IoBackend> Connection<B> {
 
     /// All groups, and where those stand whose partitions the coordinator shares.
     async fn list_all(&self) -> Result<(Vec<GroupListing>, BTreeMap<Box<str>, ConsumerStatus>)> {
-        let listed = self.router().ask_groups(groups::ListGroups).await?;
-        let consumers = self.router().ask_groups(groups::ListConsumerGroups).await?;
+        let listed = self.router().call_coordinator(groups::ListGroups).await?;
+        let consumers = self.router().call_coordinator(groups::ListConsumerGroups).await?;
         Ok((listed, consumers.into_iter().collect()))
     }
 
@@ -233,7 +234,7 @@ impl<B: IoBackend> Connection<B> {
     /// Requests the descriptions of groups from the coordinator a slice at a time, and encodes an entry for each.
     pub(super) async fn describe_each<
         D: Clone,
-        Q: Question<Answer = Vec<Result<D>>>,
+        Q: GroupRequest<Response = Vec<Result<D>>>,
         T: Encodable + Default,
     >(
         &self,
@@ -247,10 +248,11 @@ impl<B: IoBackend> Connection<B> {
             let distinct: BTreeSet<&GroupId> = ids.iter().filter(|id| repeats.allows(id)).collect();
             let described = match distinct.len() {
                 0 => Vec::new(),
-                count => {
-                    (self.router().ask_groups(request(distinct.iter().map(|id| owned(id)).collect())).await)
-                        .unwrap_or_else(|error| vec![Err(error); count])
-                }
+                count => (self
+                    .router()
+                    .call_coordinator(request(distinct.iter().map(|id| owned(id)).collect()))
+                    .await)
+                    .unwrap_or_else(|error| vec![Err(error); count]),
             };
             let described: BTreeMap<&GroupId, Result<D>> = distinct.into_iter().zip(described).collect();
             for id in ids {

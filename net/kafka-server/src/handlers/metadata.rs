@@ -26,7 +26,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// The answer to whoever does not ask what it may do.
-pub(super) const NOT_ASKED: i32 = i32::MIN;
+pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 /// All that can be done with a topic, a bit for each of `AclOperation`: nobody is kept from anything yet.
 const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// All that can be done with a cluster.
@@ -81,7 +81,7 @@ impl<B: IoBackend> Connection<B> {
         });
         let operations = match request.include_cluster_authorized_operations && version <= 10 {
             true => CLUSTER_OPERATIONS,
-            false => NOT_ASKED,
+            false => OPERATIONS_OMITTED,
         };
         MetadataResponse::default()
             .with_brokers(brokers.collect())
@@ -99,33 +99,33 @@ impl<B: IoBackend> Connection<B> {
         version: i16,
     ) -> Vec<Lookup> {
         let (mut found, mut named, mut described) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for (count, asked) in (1..).zip(wanted) {
+        for (count, requested) in (1..).zip(wanted) {
             if count % PARTITIONS_AT_ONCE == 0 {
                 self.server.backend().yield_now().await;
             }
-            if !named.insert((name_asked(&asked).cloned(), asked.topic_id)) {
+            if !named.insert((requested_name(&requested).cloned(), requested.topic_id)) {
                 continue;
             }
-            let topic = self.find(&asked, create).await;
+            let topic = self.find(&requested, create).await;
             // Without a controller each would wait for one.
             create &= !matches!(topic, Err(codes::LEADER_NOT_AVAILABLE));
             // A topic may be named once by name and once by id.
             if topic.as_ref().map_or(true, |topic| described.insert(topic.id)) {
-                found.push(topic.map_err(|code| refused(asked, code, version)));
+                found.push(topic.map_err(|code| refused(requested, code, version)));
             }
         }
         found
     }
 
     /// The topic that is asked for by name or id, created when that is allowed.
-    async fn find(&self, asked: &MetadataRequestTopic, create: bool) -> Coded<Arc<Topic>> {
-        let Some(name) = name_asked(asked) else {
-            return self.topic(&TopicRef::Id(TopicId(asked.topic_id)));
+    async fn find(&self, requested: &MetadataRequestTopic, create: bool) -> Coded<Arc<Topic>> {
+        let Some(name) = requested_name(requested) else {
+            return self.topic(&TopicRef::Id(TopicId(requested.topic_id)));
         };
         let named = TopicRef::Name(name.as_str().to_owned());
         match self.topic(&named) {
             Err(_) if create && check_not_reserved(name.as_str()).is_ok() => {
-                self.create_asked(name.as_str()).await?;
+                self.auto_create_topic(name.as_str()).await?;
                 // It is there, and its clients come again.
                 self.topic(&named).map_err(|_| codes::LEADER_NOT_AVAILABLE)
             }
@@ -137,7 +137,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Creates a topic because somebody asked for it. This core knows it when this returns.
-    async fn create_asked(&self, name: &str) -> Coded<()> {
+    async fn auto_create_topic(&self, name: &str) -> Coded<()> {
         let partitions = self.setup.config.default_partitions;
         let wanted = CreateTopic {
             name: name.to_owned(),
@@ -146,7 +146,7 @@ impl<B: IoBackend> Connection<B> {
             settings: Vec::new(),
             rehearse: false,
         };
-        match self.router().ask_controller(wanted).await {
+        match self.router().call_controller(wanted).await {
             // Somebody else was faster.
             Err(error) if error.code == Code::TopicExists => {}
             Err(error) => return Err(code_on(Api::Metadata, &error)),
@@ -207,16 +207,16 @@ impl<B: IoBackend> Connection<B> {
 }
 
 /// Clients that ask by id send any name with it, and look for the id in the answer.
-fn name_asked(asked: &MetadataRequestTopic) -> Option<&TopicName> {
-    asked.name.as_ref().filter(|_| asked.topic_id.is_nil())
+fn requested_name(requested: &MetadataRequestTopic) -> Option<&TopicName> {
+    requested.name.as_ref().filter(|_| requested.topic_id.is_nil())
 }
 
-fn refused(asked: MetadataRequestTopic, code: i16, version: i16) -> MetadataResponseTopic {
+fn refused(requested: MetadataRequestTopic, code: i16, version: i16) -> MetadataResponseTopic {
     let answer = MetadataResponseTopic::default().with_error_code(code);
-    match name_asked(&asked) {
-        Some(_) => answer.with_name(asked.name),
+    match requested_name(&requested) {
+        Some(_) => answer.with_name(requested.name),
         // Before version 12 an answer cannot be without a name.
-        None => answer.with_topic_id(asked.topic_id).with_name((version < 12).then(TopicName::default)),
+        None => answer.with_topic_id(requested.topic_id).with_name((version < 12).then(TopicName::default)),
     }
 }
 
@@ -236,7 +236,7 @@ fn describe(brokers: &Brokers<'_>, topic: &Topic, with_operations: bool) -> Meta
         .with_name(Some(name_of(topic)))
         .with_topic_id(topic.id.0)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(if with_operations { TOPIC_OPERATIONS } else { NOT_ASKED })
+        .with_topic_authorized_operations(if with_operations { TOPIC_OPERATIONS } else { OPERATIONS_OMITTED })
 }
 
 fn page_of(

@@ -66,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
             offsets: latest.into_values().flatten().collect(),
         };
         let committed = match cleared.is_empty() {
-            true => self.router().ask_groups(commit).await,
+            true => self.router().call_coordinator(commit).await,
             false => Box::pin(self.clear_offsets(&view, commit, cleared)).await,
         };
         if let Err(error) = committed {
@@ -104,10 +104,10 @@ impl<B: IoBackend> Connection<B> {
                 });
             }
         }
-        match self.router().ask_groups(ClearOffsets { commit: commit.clone(), cleared }).await {
+        match self.router().call_coordinator(ClearOffsets { commit: commit.clone(), cleared }).await {
             // A coordinator of an older release cannot clear offsets. The valid part must not be lost for that.
             Err(error) if error.code == Code::Unsupported => {
-                self.router().ask_groups(commit).await?;
+                self.router().call_coordinator(commit).await?;
                 Err(Error::new(Code::InvalidRequest, error.message))
             }
             result => result,
@@ -118,7 +118,7 @@ impl<B: IoBackend> Connection<B> {
         let retry = || Error::new(Code::NotReady, "the partition has no leader at the moment: retry");
         let group = topic.partitions[number.0 as usize].raft_group;
         let (node, shard) = self.router().place_of(view, group).ok_or_else(retry)?;
-        let described = self.router().ask_at(node, shard, Describe(vec![group])).await.and_then(only);
+        let described = self.router().call_node(node, shard, Describe(vec![group])).await.and_then(only);
         described.map(|partition| partition.log_start).map_err(|_| retry())
     }
 
@@ -130,7 +130,7 @@ impl<B: IoBackend> Connection<B> {
         // Each deletion is an entry in the coordinator's log, so a long list is reduced to the groups that exist.
         let mut existing: Option<BTreeSet<Box<str>>> = None;
         if request.groups_names.len() > SLICE {
-            let listed = self.router().ask_groups(ListGroups).await.ok();
+            let listed = self.router().call_coordinator(ListGroups).await.ok();
             existing = listed.map(|listed| listed.into_iter().map(|group| group.group).collect());
         }
         let mut results = EncodedList::new(header);
@@ -141,7 +141,7 @@ impl<B: IoBackend> Connection<B> {
             let groups: Vec<String> = sent.map(|(name, _)| name.as_str().to_owned()).collect();
             let mut deleted = match groups.len() {
                 0 => Vec::new(),
-                count => (self.router().ask_groups(DeleteGroups { groups }).await)
+                count => (self.router().call_coordinator(DeleteGroups { groups }).await)
                     .unwrap_or_else(|error| vec![Err(error); count]),
             }
             .into_iter();
@@ -176,14 +176,16 @@ impl<B: IoBackend> Connection<B> {
             name: (*name).to_owned(),
             partitions: numbers.iter().copied().map(PartitionNumber).collect(),
         });
-        let question =
+        let coordinator_request =
             DeleteOffsets { group: request.group_id.as_str().to_owned(), topics: topics.collect() };
-        let deleted: BTreeMap<&str, Result<()>> = match self.router().ask_groups(question).await {
-            Ok(deleted) => known.into_keys().zip(deleted).collect(),
-            Err(error) => {
-                return OffsetDeleteResponse::default().with_error_code(code_on(Api::OffsetDelete, &error));
-            }
-        };
+        let deleted: BTreeMap<&str, Result<()>> =
+            match self.router().call_coordinator(coordinator_request).await {
+                Ok(deleted) => known.into_keys().zip(deleted).collect(),
+                Err(error) => {
+                    return OffsetDeleteResponse::default()
+                        .with_error_code(code_on(Api::OffsetDelete, &error));
+                }
+            };
         let topics = request.topics.into_iter().map(|topic| {
             let result = deleted.get(topic.name.as_str());
             let code =

@@ -125,8 +125,11 @@ impl<B: IoBackend> Connection<B> {
         }
         let of = (!is_for_all).then(|| Vec::from_iter(wanted));
         let request = FetchOffsets { group: offsets.group.as_str().to_owned(), of };
-        let found =
-            self.router().ask_groups(request).await.map_err(|error| code_on(Api::OffsetFetch, &error))?;
+        let found = self
+            .router()
+            .call_coordinator(request)
+            .await
+            .map_err(|error| code_on(Api::OffsetFetch, &error))?;
         offsets.committed =
             found.into_iter().map(|one| ((one.topic, one.partition), one.committed)).collect();
         if is_for_all {

@@ -48,7 +48,7 @@ impl<B: IoBackend> Connection<B> {
         request: ListOffsetsRequest,
         version: i16,
     ) -> ListOffsetsResponse {
-        let (mut asked, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
+        let (mut requested, mut times, mut lookups) = (Vec::new(), Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -57,13 +57,13 @@ impl<B: IoBackend> Connection<B> {
                     .with_partition_index(part.partition_index)
                     .with_timestamp(-1)
                     .with_offset(-1);
-                match self.place(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
+                match self.locate(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
                     Ok(_) if !is_time(part.timestamp, version) => {
                         answer.error_code = codes::UNSUPPORTED_VERSION;
                     }
                     Ok((shard, raft_group)) => {
                         let known = known_epoch(part.current_leader_epoch);
-                        asked.push((shard, (raft_group, known, here(part.timestamp))));
+                        requested.push((shard, (raft_group, known, here(part.timestamp))));
                         times.push((part.timestamp, shard, raft_group));
                     }
                     Err(code) => answer.error_code = code,
@@ -73,7 +73,7 @@ impl<B: IoBackend> Connection<B> {
             topics
                 .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
         }
-        let mut found = times.into_iter().zip(self.ask_owners(asked, OffsetsByTime).await);
+        let mut found = times.into_iter().zip(self.call_shards(requested, OffsetsByTime).await);
         let (mut offsets, mut epochs) = (Vec::new(), Vec::new());
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if part.error_code != codes::NONE {
@@ -97,7 +97,7 @@ impl<B: IoBackend> Connection<B> {
                 }
             }
         }
-        for (epoch, found) in epochs.into_iter().zip(self.ask_owners(offsets, EpochsAt).await) {
+        for (epoch, found) in epochs.into_iter().zip(self.call_shards(offsets, EpochsAt).await) {
             // The offset is valid without an epoch too.
             *epoch = found.ok().flatten().map_or(-1, |found| found as i32);
         }
@@ -109,17 +109,17 @@ impl<B: IoBackend> Connection<B> {
         request: OffsetForLeaderEpochRequest,
         _version: i16,
     ) -> OffsetForLeaderEpochResponse {
-        let (mut asked, mut lookups) = (Vec::new(), Lookups::default());
+        let (mut requested, mut lookups) = (Vec::new(), Lookups::default());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
                 let mut answer = EpochEndOffset::default().with_partition(part.partition);
-                match self.place(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
+                match self.locate(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
                     Ok((shard, raft_group)) => {
                         // A negative one is later than any: there never was such a leader.
                         let epoch = part.leader_epoch as u32;
-                        asked.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
+                        requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
                     }
                     Err(code) => answer.error_code = code,
                 }
@@ -128,7 +128,7 @@ impl<B: IoBackend> Connection<B> {
             let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
             topics.push(result.with_partitions(partitions));
         }
-        let mut found = self.ask_owners(asked, EpochEnds).await.into_iter();
+        let mut found = self.call_shards(requested, EpochEnds).await.into_iter();
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if part.error_code != codes::NONE {
                 continue;

@@ -41,40 +41,40 @@ const BOTH: Refusal = (
 
 /// How many partitions a new topic is to have, and how many replicas each; -1 is for the cluster to say.
 pub(super) fn size_of(
-    asked: &CreatableTopic,
+    requested: &CreatableTopic,
     setup: &Setup,
     view: &MetadataView,
 ) -> std::result::Result<(u32, i16), Refusal> {
-    if asked.assignments.is_empty() {
-        let partitions = match asked.num_partitions {
+    if requested.assignments.is_empty() {
+        let partitions = match requested.num_partitions {
             -1 => setup.config.default_partitions,
             wanted => u32::try_from(wanted).unwrap_or(0),
         };
-        return Ok((partitions, asked.replication_factor));
+        return Ok((partitions, requested.replication_factor));
     }
-    if (asked.num_partitions, asked.replication_factor) != (-1, -1) {
+    if (requested.num_partitions, requested.replication_factor) != (-1, -1) {
         return Err(BOTH);
     }
-    let mut numbers: Vec<_> = asked.assignments.iter().map(|one| one.partition_index).collect();
+    let mut numbers: Vec<_> = requested.assignments.iter().map(|one| one.partition_index).collect();
     numbers.sort_unstable();
     if !(0..).zip(&numbers).all(|(number, found)| number == *found) {
         return Err(GAPS);
     }
-    let replicas = asked.assignments[0].broker_ids.len();
+    let replicas = requested.assignments[0].broker_ids.len();
     let is_valid = (1..=REPLICAS_MAX).contains(&replicas)
-        && asked.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
+        && requested.assignments.iter().all(|one| is_taken(&one.broker_ids, replicas, setup, view));
     if is_valid { Ok((numbers.len() as u32, replicas as i16)) } else { Err(misplaced(setup)) }
 }
 
 /// Why a topic can't grow as it is asked to.
 pub(super) fn refuse_growth(
-    asked: &CreatePartitionsTopic,
+    requested: &CreatePartitionsTopic,
     topic: &Topic,
     setup: &Setup,
     view: &MetadataView,
 ) -> Option<Refusal> {
-    let assignments = asked.assignments.as_ref()?;
-    if usize::try_from(asked.count).ok() != Some(topic.partitions.len() + assignments.len()) {
+    let assignments = requested.assignments.as_ref()?;
+    if usize::try_from(requested.count).ok() != Some(topic.partitions.len() + assignments.len()) {
         return Some(MISCOUNTED);
     }
     // With replication factor 2 a client may name the listed replicas, or all three.

@@ -63,7 +63,7 @@ impl<B: IoBackend> Connection<B> {
         let pending: Vec<_> = loads
             .into_iter()
             .map(|(shard, Load { batches, places })| {
-                (places, self.router().ask(shard, Append { batches, acks }))
+                (places, self.router().call(shard, Append { batches, acks }))
             })
             .collect();
         let slot = (acks != Acks::None).then(|| self.promise());
@@ -130,10 +130,10 @@ impl<B: IoBackend> Connection<B> {
     ) -> (Answer, BTreeMap<ShardId, Load>) {
         let mut loads: BTreeMap<ShardId, Load> = BTreeMap::new();
         let mut answer = Answer::with_capacity(request.topics.len());
-        for (at, asked) in request.topics.into_iter().enumerate() {
-            let topic = self.topic(&asked.topic);
-            let mut parts = Vec::with_capacity(asked.partitions.len());
-            for ProducePartition { number, mut records } in asked.partitions {
+        for (at, requested) in request.topics.into_iter().enumerate() {
+            let topic = self.topic(&requested.topic);
+            let mut parts = Vec::with_capacity(requested.partitions.len());
+            for ProducePartition { number, mut records } in requested.partitions {
                 let known = topic.as_ref().map_err(|code| *code).and_then(|topic| partition(topic, number));
                 let known = known.map_err(|code| refusal(code, "there is no such partition".to_owned()));
                 let here = known.and_then(|to| {
@@ -157,7 +157,7 @@ impl<B: IoBackend> Connection<B> {
                     }
                 });
             }
-            answer.push((asked.topic, parts));
+            answer.push((requested.topic, parts));
         }
         (answer, loads)
     }

@@ -50,7 +50,8 @@ impl<B: IoBackend> Connection<B> {
     async fn metadata_replicas<'a>(&self, nodes: &'a [Node]) -> Vec<(&'a Node, Option<Holding>)> {
         let backend = self.server.backend();
         let deadline = backend.now().plus(REPORT_TIMEOUT);
-        let request = |node: &Node| backend.spawn(self.router().ask_at(node.id, CONTROLLER, Survey::Moving));
+        let request =
+            |node: &Node| backend.spawn(self.router().call_node(node.id, CONTROLLER, Survey::Moving));
         let mut reports = Vec::new();
         for (node, pending) in nodes.iter().zip(nodes.iter().map(request).collect::<Vec<_>>()) {
             let replicas =

@@ -113,14 +113,14 @@ impl<B: IoBackend> Connection<B> {
         let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
         for topic in &request.topics {
             let mut answers = Vec::with_capacity(topic.partitions.len());
-            for asked in &topic.partitions {
+            for requested in &topic.partitions {
                 let mut answer = ReassignablePartitionResponse::default()
-                    .with_partition_index(asked.partition_index)
+                    .with_partition_index(requested.partition_index)
                     .with_error_message(None);
-                let found = find(&view, &topic.name, asked.partition_index);
-                match found
-                    .and_then(|one| self.plan_reassignment(&view, one, asked.replicas.as_deref(), may_resize))
-                {
+                let found = find(&view, &topic.name, requested.partition_index);
+                match found.and_then(|one| {
+                    self.plan_reassignment(&view, one, requested.replicas.as_deref(), may_resize)
+                }) {
                     Ok(Some((raft_group, brokers))) => {
                         planned.insert(raft_group, brokers);
                         response_indexes.push((raft_group, response.responses.len(), answers.len()));
@@ -169,14 +169,14 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<BTreeMap<RaftGroupId, Result<()>>> {
         let reassignments =
             planned.iter().map(|(raft_group, brokers)| (*raft_group, targets(view, *raft_group, brokers)));
-        let results = self.router().ask_controller(Reassign(reassignments.collect())).await?;
+        let results = self.router().call_controller(Reassign(reassignments.collect())).await?;
         let started = planned
             .iter()
             .zip(&results)
             .filter(|((_, brokers), result)| result.is_ok() && !brokers.is_empty());
         let counts = started.map(|((raft_group, brokers), _)| (*raft_group, brokers.len())).collect();
         for change in factor_changes(view, &counts) {
-            self.router().ask_controller(ChangeMetadata(Box::new(change.into()))).await?;
+            self.router().call_controller(ChangeMetadata(Box::new(change.into()))).await?;
         }
         // A client that lists reassignments next must not take them for done.
         self.router().catch_up(self.shard()).await;
@@ -212,17 +212,16 @@ impl<B: IoBackend> Connection<B> {
         _version: i16,
     ) -> ListPartitionReassignmentsResponse {
         let (view, brokers) = (self.view(), self.brokers());
-        let asked: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
+        let requested: Option<BTreeSet<RaftGroupId>> = request.topics.map(|topics| {
             let named = topics.iter().flat_map(|topic| {
                 topic.partition_indexes.iter().map(|number| find(&view, &topic.name, *number))
             });
             named.flatten().map(|partition| partition.raft_group).collect()
         });
         let ongoing = |partition: &Partition| {
-            let moving = partition
-                .reassignment
-                .as_ref()
-                .filter(|_| asked.as_ref().is_none_or(|asked| asked.contains(&partition.raft_group)))?;
+            let moving = partition.reassignment.as_ref().filter(|_| {
+                requested.as_ref().is_none_or(|requested| requested.contains(&partition.raft_group))
+            })?;
             let all = brokers.placed(partition).replicas;
             let without = |brokers: &[BrokerId], places: &[Place]| {
                 brokers
@@ -253,12 +252,12 @@ impl<B: IoBackend> Connection<B> {
     ) -> Result<Vec<Bytes>> {
         let (view, is_for_all) = (self.view(), request.topic_partitions.is_none());
         let whole = |topic: &Topic| (name_of(topic), (0..topic.partitions.len() as i32).collect());
-        let asked: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
+        let requested: Vec<(TopicName, Vec<i32>)> = match request.topic_partitions {
             None => view.topics().map(|topic| whole(topic)).collect(),
             Some(topics) => topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
         };
         let named =
-            asked.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
+            requested.iter().flat_map(|(topic, numbers)| numbers.iter().map(move |number| (topic, *number)));
         let mut distinct = BTreeMap::new();
         for (done, (topic, number)) in named.enumerate() {
             distinct.extend(find(&view, topic, number).map(|partition| (partition.raft_group, partition)));
@@ -266,7 +265,7 @@ impl<B: IoBackend> Connection<B> {
         }
         let refused = self.elect(distinct.into_values(), request.election_type).await;
         let mut topics = EncodedList::new(header);
-        for (topic, numbers) in asked {
+        for (topic, numbers) in requested {
             let mut results = EncodedList::new(header);
             for number in numbers {
                 let refusal = find(&view, &topic, number)
@@ -313,10 +312,10 @@ impl<B: IoBackend> Connection<B> {
             };
             refused.insert(*raft_group, refusal);
         }
-        let asked = by_leader.into_iter().map(|((node, shard), raft_groups)| {
-            (self.router().ask_at(node, shard, Elect(raft_groups.clone())), raft_groups)
+        let requested = by_leader.into_iter().map(|((node, shard), raft_groups)| {
+            (self.router().call_node(node, shard, Elect(raft_groups.clone())), raft_groups)
         });
-        for (answer, raft_groups) in asked.collect::<Vec<_>>() {
+        for (answer, raft_groups) in requested.collect::<Vec<_>>() {
             for (raft_group, _) in
                 raft_groups.iter().zip(answer.await.unwrap_or_default()).filter(|(_, result)| result.is_ok())
             {

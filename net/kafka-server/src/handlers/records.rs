@@ -32,7 +32,7 @@ impl<B: IoBackend> Connection<B> {
         request: DeleteRecordsRequest,
         _version: i16,
     ) -> DeleteRecordsResponse {
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -44,8 +44,8 @@ impl<B: IoBackend> Connection<B> {
                     HIGH_WATERMARK => Ok(None),
                     before => u64::try_from(before).map(|before| Some(Offset(before))),
                 };
-                match (self.place(&topic.name, part.partition_index), before) {
-                    (Ok((shard, raft_group)), Ok(before)) => asked.push((shard, (raft_group, before))),
+                match (self.locate(&topic.name, part.partition_index), before) {
+                    (Ok((shard, raft_group)), Ok(before)) => requested.push((shard, (raft_group, before))),
                     (Ok(_), Err(_)) => answer.error_code = Code::OffsetOutOfRange.kafka(),
                     (Err(code), _) => answer.error_code = code,
                 }
@@ -54,7 +54,7 @@ impl<B: IoBackend> Connection<B> {
             topics
                 .push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
         }
-        let mut trimmed = self.ask_owners(asked, DeleteRecords).await.into_iter();
+        let mut trimmed = self.call_shards(requested, DeleteRecords).await.into_iter();
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if part.error_code != codes::NONE {
                 continue;
@@ -84,7 +84,7 @@ impl<B: IoBackend> Connection<B> {
             wanted
         });
         let is_wanted = |raft_group| wanted.as_ref().is_none_or(|wanted| wanted.contains(&raft_group));
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         let mut topics = Vec::new();
         for topic in view.topics() {
             let name = name_of(topic);
@@ -92,7 +92,7 @@ impl<B: IoBackend> Connection<B> {
             for part in topic.partitions.iter().filter(|part| is_wanted(part.raft_group)) {
                 // Each broker speaks of its own disk.
                 let Ok(shard) = self.shard_of(part) else { continue };
-                asked.push((shard, part.raft_group));
+                requested.push((shard, part.raft_group));
                 let number = part.number.0 as i32;
                 partitions.push(DescribeLogDirsPartition::default().with_partition_index(number));
             }
@@ -100,7 +100,7 @@ impl<B: IoBackend> Connection<B> {
                 topics.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));
             }
         }
-        let mut sizes = self.ask_owners(asked, DiskBytes).await.into_iter();
+        let mut sizes = self.call_shards(requested, DiskBytes).await.into_iter();
         for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             part.partition_size = sizes.next().and_then(Result::ok).map_or(0, signed);
         }
@@ -124,14 +124,14 @@ impl<B: IoBackend> Connection<B> {
         for topic in request.topics {
             let mut partitions = EncodedList::new(header);
             for numbers in topic.partition_indexes.chunks(SLICE) {
-                let places: Vec<_> = numbers.iter().map(|number| self.place(&topic.name, *number)).collect();
+                let places: Vec<_> = numbers.iter().map(|number| self.locate(&topic.name, *number)).collect();
                 let distinct: BTreeSet<_> = places
                     .iter()
                     .flatten()
                     .copied()
                     .filter(|(_, raft_group)| repeats.allows(raft_group))
                     .collect();
-                let found = self.ask_owners(distinct.iter().copied().collect(), Producers).await;
+                let found = self.call_shards(distinct.iter().copied().collect(), Producers).await;
                 let found: BTreeMap<_, _> = distinct.into_iter().zip(found).collect();
                 for (number, place) in numbers.iter().zip(places) {
                     let entry = PartitionResponse::default().with_partition_index(*number);

@@ -25,8 +25,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A session asks so often for its group's settings; without an answer so soon it goes on with the old ones.
-const ASK_EVERY: Duration = Duration::from_secs(2);
-const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
+const SETTINGS_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const SETTINGS_REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl<B: IoBackend> Connection<B> {
     /// Answers either request.
@@ -83,7 +83,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn end_share_session(&self, session: ShareSession) {
         for (shard, raft_group) in session.acquired_from {
             // If it does not get through, their time is over soon.
-            let _ = self.router().ask(shard, LeaveQueue { raft_group, line: session.holder.line }).await;
+            let _ = self.router().call(shard, LeaveQueue { raft_group, line: session.holder.line }).await;
         }
     }
 
@@ -95,7 +95,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// All partitions at once: they share a write.
     async fn acknowledge(&self, request: &ShareRequest, session: &ShareSession) -> ShareReply {
-        let (mut reply, mut asked) = (ShareReply::default(), Vec::new());
+        let (mut reply, mut requested) = (ShareReply::default(), Vec::new());
         for (named, acknowledgements) in &request.partitions {
             let part = reply.part(*named);
             match (self.share_place(*named), session.verdicts(acknowledgements)) {
@@ -106,11 +106,12 @@ impl<B: IoBackend> Connection<B> {
                     let acknowledge =
                         Acknowledge { raft_group, member: session.holder.member, acknowledgements: verdicts };
                     let acknowledge = AcknowledgeShared { share: request.group.as_str().into(), acknowledge };
-                    asked.push((*named, self.server.backend().spawn(self.router().ask(shard, acknowledge))));
+                    requested
+                        .push((*named, self.server.backend().spawn(self.router().call(shard, acknowledge))));
                 }
             }
         }
-        for (named, acknowledged) in asked {
+        for (named, acknowledged) in requested {
             if let Err(error) = acknowledged.await {
                 reply.part(named).acknowledged = refusal(Api::ShareAcknowledge, &error);
             }
@@ -187,16 +188,17 @@ impl<B: IoBackend> Connection<B> {
         let is_new = !topics.iter().all(|topic| session.may_read(*topic));
         if is_new {
             let read = AlterShareGroup { group: name.to_owned(), change: ShareChange::Read(topics.clone()) };
-            session.group = self.router().ask_groups(read).await?;
-        } else if backend.now() < session.ask_at {
+            session.group = self.router().call_coordinator(read).await?;
+        } else if backend.now() < session.refresh_at {
             return Ok(false);
         } else {
-            let asked = self.router().ask_groups(DescribeShareGroups { groups: vec![name.to_owned()] });
-            if let Ok(Ok(told)) = timeout(backend, ANSWERED_WITHIN, backend.spawn(asked)).await {
+            let requested =
+                self.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
+            if let Ok(Ok(told)) = timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await {
                 session.group = only(told).map(|raft_group| raft_group.stored).unwrap_or_default();
             }
         }
-        session.ask_at = backend.now().plus(ASK_EVERY);
+        session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
         let terms = session.group.terms();
         let locks = topics.iter().filter_map(|topic| view.topic_by_id(*topic)).map(|topic| {
             let own = (topic.name.as_str() == name).then(|| self.shard().settings_of(topic));

@@ -37,7 +37,7 @@ impl<B: IoBackend> Connection<B> {
         request: ShareGroupHeartbeatRequest,
         _version: i16,
     ) -> ShareGroupHeartbeatResponse {
-        let question = ShareHeartbeat {
+        let coordinator_request = ShareHeartbeat {
             group: owned(&request.group_id),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
@@ -47,7 +47,7 @@ impl<B: IoBackend> Connection<B> {
                 .subscribed_topic_names
                 .map(|names| names.iter().map(|name| owned(name)).collect()),
         };
-        let told = self.router().ask_groups(question).await;
+        let told = self.router().call_coordinator(coordinator_request).await;
         let (code, message) = outcome(Api::ShareGroupHeartbeat, &told);
         let response =
             ShareGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
@@ -66,7 +66,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn share_group(&self, group: &str) -> Result<ShareGroupDescription> {
-        only(self.router().ask_groups(DescribeShareGroups { groups: vec![group.to_owned()] }).await?)
+        only(self.router().call_coordinator(DescribeShareGroups { groups: vec![group.to_owned()] }).await?)
     }
 
     /// What is durable of a share group; nothing of one that is not there yet.
@@ -75,7 +75,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(super) async fn alter_share_group(&self, group: &str, change: ShareChange) -> Result<()> {
-        self.router().ask_groups(AlterShareGroup { group: group.to_owned(), change }).await.map(drop)
+        self.router().call_coordinator(AlterShareGroup { group: group.to_owned(), change }).await.map(drop)
     }
 
     pub(super) async fn describe_share_groups(
@@ -109,29 +109,30 @@ impl<B: IoBackend> Connection<B> {
 
     pub(super) async fn describe_share_offsets(&self, header: Header, body: Bytes) -> Result<Bytes> {
         let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
-        for asked in share_offsets::read(header, body)?.groups.iter().filter(|one| seen.insert(&one.group_id))
+        for requested in
+            share_offsets::read(header, body)?.groups.iter().filter(|one| seen.insert(&one.group_id))
         {
             self.pace(groups.len()).await;
-            let (topics, refusal) = match self.share_offsets(asked).await {
+            let (topics, refusal) = match self.share_offsets(requested).await {
                 Ok(topics) => (topics, Refusal::default()),
                 Err(error) => (Vec::new(), refusal(header.api, &error)),
             };
-            groups.push(GroupOffsets { group: owned(&asked.group_id), refusal, topics });
+            groups.push(GroupOffsets { group: owned(&requested.group_id), refusal, topics });
         }
         Ok(share_offsets::reply(header, &groups))
     }
 
     async fn share_offsets(
         &self,
-        asked: &AskedGroup,
+        requested: &AskedGroup,
     ) -> Result<Vec<(String, TopicId, Vec<PartitionOffset>)>> {
         let view = &self.view();
-        let named: Vec<(String, Vec<i32>)> = match &asked.topics {
+        let named: Vec<(String, Vec<i32>)> = match &requested.topics {
             Some(topics) => {
                 topics.iter().map(|topic| (owned(&topic.topic_name), topic.partitions.clone())).collect()
             }
             None => {
-                let read = self.stored_share_group(&asked.group_id).await?.topics;
+                let read = self.stored_share_group(&requested.group_id).await?.topics;
                 let read = read.iter().filter_map(|topic| view.topic_by_id(*topic));
                 read.map(|topic| (topic.name.to_string(), (0..topic.partitions.len() as i32).collect()))
                     .collect()
@@ -144,7 +145,7 @@ impl<B: IoBackend> Connection<B> {
             groups.extend(raft_group_of(view, name, *number));
             self.pace(done).await;
         }
-        let found = all_led(self.router().count_shared(view, &asked.group_id, groups.into_iter()).await)?;
+        let found = all_led(self.router().count_shared(view, &requested.group_id, groups.into_iter()).await)?;
         let offset = |name: &str, number| {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {

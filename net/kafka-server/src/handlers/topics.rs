@@ -64,18 +64,20 @@ impl<B: IoBackend> Connection<B> {
         repeated
     }
 
-    async fn create(&self, asked: CreatableTopic, rehearse: bool, version: i16) -> CreatableTopicResult {
+    async fn create(&self, requested: CreatableTopic, rehearse: bool, version: i16) -> CreatableTopicResult {
         let result = CreatableTopicResult::default()
-            .with_name(asked.name.clone())
+            .with_name(requested.name.clone())
             .with_num_partitions(-1)
             .with_replication_factor(-1);
-        let (partitions, replicas) = match self.make(&asked, rehearse).await {
+        let (partitions, replicas) = match self.make(&requested, rehearse).await {
             Ok(made) if version >= 5 => made,
             Ok(_) => return result,
             Err((code, message)) => return result.with_error_code(code).with_error_message(message),
         };
         let result = result.with_num_partitions(partitions as i32).with_replication_factor(replicas);
-        let Ok(topic) = self.topic(&TopicRef::Name(asked.name.as_str().to_owned())) else { return result };
+        let Ok(topic) = self.topic(&TopicRef::Name(requested.name.as_str().to_owned())) else {
+            return result;
+        };
         let configs = self.settings_of(&topic).into_iter().map(|setting| {
             CreatableTopicConfigs::default()
                 .with_name(StrBytes::from_static_str(setting.key))
@@ -87,25 +89,29 @@ impl<B: IoBackend> Connection<B> {
 
     /// Creates a topic and returns how many partitions it has and how many replicas these have, or Kafka's code and why not.
     /// Whoever asks for one that is there is told so before anything else is looked at.
-    async fn make(&self, asked: &CreatableTopic, rehearse: bool) -> std::result::Result<(u32, i16), Told> {
+    async fn make(
+        &self,
+        requested: &CreatableTopic,
+        rehearse: bool,
+    ) -> std::result::Result<(u32, i16), Told> {
         let told = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
-        let name = asked.name.as_str().to_owned();
+        let name = requested.name.as_str().to_owned();
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
             // It may have been deleted on another node a moment ago.
             let settings = Vec::new();
             let again =
                 CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: true };
-            match self.router().ask_controller(again).await {
+            match self.router().call_controller(again).await {
                 Err(error) if error.code != Code::TopicExists => return Err(told(error)),
                 Err(_) => return Err(told(topic_exists(&name))),
                 Ok(()) => {}
             }
         }
         let view = self.view();
-        let (partitions, replicas) = size_of(asked, &self.setup, &view).map_err(refused)?;
+        let (partitions, replicas) = size_of(requested, &self.setup, &view).map_err(refused)?;
         let factor = view.replication_factor(replicas).map_err(told)?;
-        let mut settings = Vec::with_capacity(asked.configs.len());
-        for pair in &asked.configs {
+        let mut settings = Vec::with_capacity(requested.configs.len());
+        for pair in &requested.configs {
             let value = pair.value.as_ref().map_or("", |value| value.as_str());
             if pair.value.is_some() && value.is_empty() {
                 // In Kafka that is a value, and of `cleanup.policy` one that keeps records for ever; none is the default.
@@ -114,11 +120,12 @@ impl<B: IoBackend> Connection<B> {
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
         }
         let create = CreateTopic { name, partitions, replicas, settings, rehearse };
-        self.router().ask_controller(create).await.map_err(told)?;
+        self.router().call_controller(create).await.map_err(told)?;
         if !rehearse {
-            self.hear_of(asked.name.as_str(), 1).await;
-            let assignments = asked.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
-            self.follow_assignments(&asked.name, assignments).await.map_err(misplaced)?;
+            self.hear_of(requested.name.as_str(), 1).await;
+            let assignments =
+                requested.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
+            self.follow_assignments(&requested.name, assignments).await.map_err(misplaced)?;
         }
         let most = if replicas == -1 { self.shard().limits().default_replicas } else { replicas as usize };
         Ok((partitions, factor.replicas(view.size()).min(most) as i16))
@@ -145,7 +152,7 @@ impl<B: IoBackend> Connection<B> {
     /// The controller is asked even if this node does not know the topic: it may just have been created elsewhere.
     async fn delete_by_name(&self, name: TopicName) -> DeletableTopicResult {
         let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
-        let deleted = self.router().ask_controller(DeleteTopic(name.as_str().to_owned())).await;
+        let deleted = self.router().call_controller(DeleteTopic(name.as_str().to_owned())).await;
         if deleted.is_ok() {
             self.hear_no_more_of(id).await;
         }
@@ -161,7 +168,7 @@ impl<B: IoBackend> Connection<B> {
             return deletion(given_name, id, refused(OTHER_NAME));
         }
         let command = ChangeMetadata(Box::new(Command::DeleteTopic { topic: id }));
-        let told = match self.router().ask_controller(command).await {
+        let told = match self.router().call_controller(command).await {
             Err(error) if error.code == Code::UnknownTopic => (codes::UNKNOWN_TOPIC_ID, None),
             Err(error) => outcome(Api::DeleteTopics, &Err::<(), _>(error)),
             Ok(()) => {
@@ -191,27 +198,29 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| CreatePartitionsResponse::default().with_results(results))
     }
 
-    async fn grow(&self, asked: CreatePartitionsTopic, rehearse: bool) -> CreatePartitionsTopicResult {
-        let result = CreatePartitionsTopicResult::default().with_name(asked.name.clone());
-        if asked.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
+    async fn grow(&self, requested: CreatePartitionsTopic, rehearse: bool) -> CreatePartitionsTopicResult {
+        let result = CreatePartitionsTopicResult::default().with_name(requested.name.clone());
+        if requested.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
             // The assignments are checked against the topic as it is now.
             self.router().catch_up(self.shard()).await;
         }
         // The controller refuses a topic that it does not know.
-        let known = self.topic(&TopicRef::Name(asked.name.as_str().to_owned()));
-        let refusal = known.ok().and_then(|topic| refuse_growth(&asked, &topic, &self.setup, &self.view()));
+        let known = self.topic(&TopicRef::Name(requested.name.as_str().to_owned()));
+        let refusal =
+            known.ok().and_then(|topic| refuse_growth(&requested, &topic, &self.setup, &self.view()));
         if let Some(refusal) = refusal {
             let (code, message) = refused(refusal);
             return result.with_error_code(code).with_error_message(message);
         }
-        let (name, partitions) = (asked.name.as_str().to_owned(), u32::try_from(asked.count).unwrap_or(0));
-        let grown = self.router().ask_controller(GrowTopic { name, partitions, rehearse }).await;
+        let (name, partitions) =
+            (requested.name.as_str().to_owned(), u32::try_from(requested.count).unwrap_or(0));
+        let grown = self.router().call_controller(GrowTopic { name, partitions, rehearse }).await;
         let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
         if grown.is_ok() && !rehearse {
-            self.hear_of(asked.name.as_str(), partitions as usize).await;
-            let assignments = asked.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
+            self.hear_of(requested.name.as_str(), partitions as usize).await;
+            let assignments = requested.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
             if let Err(error) =
-                self.follow_assignments(&asked.name, (0..asked.count).rev().zip(assignments)).await
+                self.follow_assignments(&requested.name, (0..requested.count).rev().zip(assignments)).await
             {
                 (code, message) = misplaced(error);
             }

@@ -55,24 +55,24 @@ pub(super) fn acknowledge(version: i16) -> Vec<u8> {
 
 pub(super) fn describe_offsets() -> Vec<u8> {
     use describe_share_group_offsets_request::*;
-    let asked =
+    let requested =
         DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic()).with_partitions(vec![0]);
-    let asked = DescribeShareGroupOffsetsRequestGroup::default()
+    let requested = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(group())
-        .with_topics(Some(vec![asked]));
-    body(&DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]), 0)
+        .with_topics(Some(vec![requested]));
+    body(&DescribeShareGroupOffsetsRequest::default().with_groups(vec![requested]), 0)
 }
 
 pub(super) fn alter_offsets() -> Vec<u8> {
     use alter_share_group_offsets_request::*;
     let part = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(1);
-    let asked =
+    let requested =
         AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic()).with_partitions(vec![part]);
-    body(&AlterShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![asked]), 0)
+    body(&AlterShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![requested]), 0)
 }
 
 pub(super) fn delete_offsets() -> Vec<u8> {
     use delete_share_group_offsets_request::*;
-    let asked = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic());
-    body(&DeleteShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![asked]), 0)
+    let requested = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic());
+    body(&DeleteShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![requested]), 0)
 }

@@ -83,7 +83,7 @@ async fn remote_ends<B: IoBackend>(
         }
     }
     let request = |((node, shard), partitions): (_, Vec<(_, _, _)>)| {
-        let response = router.ask_at(node, shard, Describe(partitions.iter().map(|one| one.0).collect()));
+        let response = router.call_node(node, shard, Describe(partitions.iter().map(|one| one.0).collect()));
         let timer = backend.clone();
         (partitions, backend.spawn(async move { timeout(&timer, DESCRIBE_TIMEOUT, response).await }))
     };

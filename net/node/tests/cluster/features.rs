@@ -56,7 +56,7 @@ impl Played {
 
     async fn finalize(&self, features: u64) -> Result<()> {
         let change = ChangeMetadata(Box::new(Command::FinalizeFeatures { features }));
-        self.router.ask_at(self.controller, CONTROLLER, change).await
+        self.router.call_node(self.controller, CONTROLLER, change).await
     }
 }
 

@@ -15,7 +15,7 @@ pub(in crate::cluster) struct Delivery {
     pub(in crate::cluster) count: u8,
     /// The leader's term, when it is known to have been one from question to answer.
     pub(in crate::cluster) term: Option<i32>,
-    pub(in crate::cluster) asked_at: Mono,
+    pub(in crate::cluster) requested_at: Mono,
 }
 
 /// What a worker says, by Kafka's numbers.
@@ -73,16 +73,16 @@ impl Acquisitions {
     }
 
     pub(in crate::cluster) fn delivered(&mut self, new: Delivery, now: Mono) -> Result<(), Violation> {
-        let Delivery { worker, offset, count, term, asked_at } = new;
-        let (record, until) = (self.records.entry(offset).or_default(), asked_at.plus(self.lock));
+        let Delivery { worker, offset, count, term, requested_at } = new;
+        let (record, until) = (self.records.entry(offset).or_default(), requested_at.plus(self.lock));
         record.seen += 1;
-        if record.acknowledged_at.is_some_and(|at| at < asked_at) {
+        if record.acknowledged_at.is_some_and(|at| at < requested_at) {
             return broken(
                 Promise::SettledStays,
                 format!("{offset} was settled, and worker {worker} gets it"),
             );
         }
-        if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < asked_at) {
+        if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < requested_at) {
             let (counted, most) = (record.counted.0, self.deliveries_max);
             return broken(
                 Promise::EveryRecordEnds,
@@ -171,8 +171,9 @@ impl Acquisitions {
 mod tests {
     use super::*;
 
-    const FIRST: Delivery = Delivery { worker: 1, offset: 7, count: 1, term: Some(2), asked_at: Mono(10) };
-    const SECOND: Delivery = Delivery { worker: 2, count: 2, asked_at: Mono(30), ..FIRST };
+    const FIRST: Delivery =
+        Delivery { worker: 1, offset: 7, count: 1, term: Some(2), requested_at: Mono(10) };
+    const SECOND: Delivery = Delivery { worker: 2, count: 2, requested_at: Mono(30), ..FIRST };
 
     fn after(ack_type: AckType) -> Acquisitions {
         let mut acquisitions = Acquisitions::new(3, Duration::from_nanos(100));

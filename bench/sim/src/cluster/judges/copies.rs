@@ -11,7 +11,7 @@ pub(in crate::cluster) struct Wanted {
     pub(in crate::cluster) topic: String,
     pub(in crate::cluster) number: u32,
     /// The newest log start that anybody has asked for.
-    pub(in crate::cluster) trim_asked: u64,
+    pub(in crate::cluster) trim_requested: u64,
 }
 
 /// Compares what the nodes' disks have, where that is to be known. Gives the bytes that at least two of them have.
@@ -22,7 +22,7 @@ pub(in crate::cluster) fn judge(
     findings: &mut impl FnMut(Promise, String),
 ) -> u64 {
     let mut compared = 0;
-    for Wanted { topic, number, trim_asked } in wanted {
+    for Wanted { topic, number, trim_requested } in wanted {
         let mut seen: Vec<(usize, &Copy)> = Vec::new();
         let known = copies.iter().enumerate().filter_map(|(node, copies)| Some((node, copies.as_ref()?)));
         // Where there are more nodes than copies, some have none.
@@ -37,7 +37,7 @@ pub(in crate::cluster) fn judge(
                 findings(Promise::DeletedByOrder, what);
                 continue;
             };
-            if copy.log_start.0 > *trim_asked {
+            if copy.log_start.0 > *trim_requested {
                 let (start, node) = (copy.log_start, node + 1);
                 let what =
                     format!("{topic} {number} begins at {start} on node {node}, and nobody asked for that");

@@ -40,7 +40,7 @@ impl Worker {
     pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
         let scene = &queue.scene;
         let (guide, chance) = (guide(scene, QUEUE), Chance::of(scene.plan.seed, 0x7100 + u64::from(number)));
-        let guide = guide.with_patience(scene.plan.patience(number).max(LOCK));
+        let guide = guide.with_request_timeout(scene.plan.request_timeout(number).max(LOCK));
         Worker {
             queue: queue.clone(),
             number,
@@ -64,7 +64,7 @@ impl Worker {
             scene.backend.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
             let some = self.chance.between(1, self.held.len() as u64) as usize;
             match self.chance.below(60) {
-                0..2 => self.hang_up(),
+                0..2 => self.disconnect(),
                 2 => scene.backend.sleep(LOCK * 3 / 2).await,
                 3 => {
                     scene.backend.sleep(LOCK * 3 / 4).await;
@@ -76,7 +76,7 @@ impl Worker {
                 _ => self.acknowledge(some, AckType::Accept).await,
             }
         }
-        self.hang_up();
+        self.disconnect();
         self.queue.busy.update(|busy| busy - 1);
     }
 
@@ -93,11 +93,11 @@ impl Worker {
     pub(super) async fn redelivers_after_disconnect(&mut self) -> bool {
         self.acquire(1).await;
         let Some(had) = self.held.first().copied() else { return false };
-        self.hang_up();
+        self.disconnect();
         self.queue.scene.backend.sleep(LOCK / 10).await;
         self.acquire(1).await;
         let is_back = self.held.iter().any(|new| (new.offset, new.term) == (had.offset, had.term));
-        let is_early = self.now() < had.asked_at.plus(LOCK);
+        let is_early = self.now() < had.requested_at.plus(LOCK);
         self.acknowledge(self.held.len(), AckType::Accept).await;
         is_back && is_early
     }
@@ -106,14 +106,14 @@ impl Worker {
         self.queue.scene.backend.now()
     }
 
-    fn hang_up(&mut self) {
+    fn disconnect(&mut self) {
         self.held.drain(..).for_each(|one| self.queue.acquisitions.borrow_mut().released(&one));
-        self.guide.hang_up();
+        self.guide.disconnect();
         (self.epoch, self.sessions) = (0, self.sessions + 1);
     }
 
     async fn look_elsewhere(&mut self) {
-        self.hang_up();
+        self.disconnect();
         self.guide.look_elsewhere().await;
     }
 
@@ -133,15 +133,15 @@ impl Worker {
         if self.epoch == 0 {
             self.term = self.term_now().await;
         }
-        let (queue, asked_at) = (self.queue.clone(), self.now());
+        let (queue, requested_at) = (self.queue.clone(), self.now());
         let topic =
             FetchTopic::default().with_topic_id(queue.id.0).with_partitions(vec![FetchPartition::default()]);
         let mut request =
             ShareFetchRequest::default().with_max_wait_ms(WAIT_MS).with_max_records(records_max);
         (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
-        let answer: Option<ShareFetchResponse> =
-            self.guide.ask(Api::ShareFetch, &request.with_topics(vec![topic])).await;
-        let part = answer.and_then(|mut answer| answer.responses.pop()?.partitions.pop());
+        let response: Option<ShareFetchResponse> =
+            self.guide.request(Api::ShareFetch, &request.with_topics(vec![topic])).await;
+        let part = response.and_then(|mut response| response.responses.pop()?.partitions.pop());
         if part.is_none() {
             queue.acquisitions.borrow_mut().unanswered();
         }
@@ -156,8 +156,13 @@ impl Worker {
             (self.term_now().await.filter(|term| Some(*term) == self.term), part.records.unwrap_or_default());
         for run in part.acquired_records {
             for offset in run.first_offset as u64..=run.last_offset as u64 {
-                let delivery =
-                    Delivery { worker: self.number, offset, count: run.delivery_count as u8, term, asked_at };
+                let delivery = Delivery {
+                    worker: self.number,
+                    offset,
+                    count: run.delivery_count as u8,
+                    term,
+                    requested_at,
+                };
                 queue.scene.whisper(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
                 queue.judge(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
@@ -172,7 +177,7 @@ impl Worker {
             }
         }
         if term.is_none() {
-            self.hang_up();
+            self.disconnect();
         }
     }
 
@@ -190,8 +195,10 @@ impl Worker {
         let topic = AcknowledgeTopic::default().with_topic_id(queue.id.0).with_partitions(vec![part]);
         let mut request = ShareAcknowledgeRequest::default().with_topics(vec![topic]);
         (request.group_id, request.member_id, request.share_session_epoch) = self.next_in_session();
-        let answer: Option<ShareAcknowledgeResponse> = self.guide.ask(Api::ShareAcknowledge, &request).await;
-        let code = answer.and_then(|mut answer| Some(answer.responses.pop()?.partitions.pop()?.error_code));
+        let response: Option<ShareAcknowledgeResponse> =
+            self.guide.request(Api::ShareAcknowledge, &request).await;
+        let code =
+            response.and_then(|mut response| Some(response.responses.pop()?.partitions.pop()?.error_code));
         queue.scene.whisper(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
         queue.scene.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
         if code == Some(Code::NotLent.kafka()) {
@@ -209,7 +216,7 @@ impl Worker {
                 true => {
                     self.held.iter().for_each(|one| queue.acquisitions.borrow_mut().marked(one, self.now()))
                 }
-                false => self.hang_up(),
+                false => self.disconnect(),
             }
         }
     }

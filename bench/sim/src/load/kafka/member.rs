@@ -5,10 +5,10 @@ use super::Catalog;
 use super::membership::Belonging;
 use super::session::FetchSession;
 use crate::chance::Chance;
-use crate::face::{Dialect, KafkaAsker};
 use crate::oracle::{Credentials, Named, PartKey};
 use crate::plan::Plan;
 use crate::sim::Shared;
+use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
 use std::collections::BTreeMap;
@@ -65,8 +65,8 @@ impl Member {
             own: self.clone(),
             backend: backend.clone(),
             shared: shared.clone(),
-            coordinator: KafkaAsker::new(backend, &plan, "member", self.dialect, self.number),
-            broker: KafkaAsker::new(backend, &plan, "member", self.dialect, self.number),
+            coordinator: KafkaClient::new(backend, &plan, "member", self.dialect, self.number),
+            broker: KafkaClient::new(backend, &plan, "member", self.dialect, self.number),
             session: FetchSession::default(),
             bytes_max: chance.skewed(1, 1 << 20) as i32,
             catalog: Catalog::default(),
@@ -88,8 +88,8 @@ pub(crate) struct MemberAtWork {
     pub(super) backend: MemBackend,
     pub(super) shared: Shared,
     /// Joins and heartbeats have a connection of their own, as in all clients.
-    pub(super) coordinator: KafkaAsker,
-    pub(super) broker: KafkaAsker,
+    pub(super) coordinator: KafkaClient,
+    pub(super) broker: KafkaClient,
     pub(super) session: FetchSession,
     /// The most that it reads of a partition at once.
     pub(super) bytes_max: i32,
@@ -185,7 +185,7 @@ impl MemberAtWork {
     }
 
     pub(super) async fn look_around(&mut self) {
-        if let Some(catalog) = Catalog::ask(&mut self.broker, &self.backend, &self.shared).await {
+        if let Some(catalog) = Catalog::fetch(&mut self.broker, &self.backend, &self.shared).await {
             self.catalog = catalog;
         }
     }

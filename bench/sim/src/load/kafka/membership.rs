@@ -2,9 +2,9 @@
 //! in which clients send them. A leader shares the partitions out, each time in another way.
 
 use super::member::{GROUP, MemberAtWork, SESSION};
-use super::{ANSWERS_WITHIN, text, topic_name};
-use crate::face::Dialect;
+use super::{REQUEST_TIMEOUT, text, topic_name};
 use crate::oracle::{Credentials, Named};
+use crate::transport::Dialect;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How long a rebalance waits for a member.
 const REBALANCE: Duration = Duration::from_secs(2);
 /// A join waits for all members, and for those that are gone.
-const JOINS_WITHIN: Duration = Duration::from_secs(12);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 /// The version of the consumer protocol that all members speak.
 const CONSUMER_VERSION: i16 = 1;
 
@@ -75,11 +75,11 @@ impl MemberAtWork {
         let instance = self.own.instance.clone();
         let returning = instance.as_deref().filter(|_| is_new);
         self.shared.lock().oracle.groups.stirs(GROUP, returning);
-        let joined = self.ask_to_join().await;
+        let joined = self.request_join().await;
         let now = self.backend.now().0;
         self.shared.lock().story.say(now, || {
-            let answer = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
-            format!("member {} asks {GROUP} to join: {answer:?}", self.own.number)
+            let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
+            format!("member {} asks {GROUP} to join: {response:?}", self.own.number)
         });
         if let Some((joined, leads)) = self.note_joined(joined, returning) {
             self.own.lock().id = joined.member_id.to_string();
@@ -122,7 +122,7 @@ impl MemberAtWork {
     }
 
     /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
-    async fn ask_to_join(&mut self) -> Option<JoinGroupResponse> {
+    async fn request_join(&mut self) -> Option<JoinGroupResponse> {
         let mut topics: Vec<_> = self.catalog.names.iter().map(|(topic, _)| text(topic)).collect();
         topics.dedup();
         // Who sees other partitions says something else, so that a group whose leader is away shares them anew too.
@@ -138,12 +138,13 @@ impl MemberAtWork {
             .with_protocol_type(text("consumer"))
             .with_protocols(vec![protocol])
             .with_member_id(text(&self.own.lock().id));
-        let answer: JoinGroupResponse = self.coordinator.ask(Api::JoinGroup, &request, JOINS_WITHIN).await?;
-        if answer.error_code != codes::MEMBER_ID_REQUIRED {
-            return Some(answer);
+        let response: JoinGroupResponse =
+            self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await?;
+        if response.error_code != codes::MEMBER_ID_REQUIRED {
+            return Some(response);
         }
-        request.member_id = answer.member_id;
-        self.coordinator.ask(Api::JoinGroup, &request, JOINS_WITHIN).await
+        request.member_id = response.member_id;
+        self.coordinator.request(Api::JoinGroup, &request, JOIN_TIMEOUT).await
     }
 
     async fn sync(&mut self, joined: &JoinGroupResponse, leads: bool) {
@@ -161,8 +162,8 @@ impl MemberAtWork {
             .with_protocol_type(joined.protocol_type.clone().filter(|_| is_newer))
             .with_protocol_name(joined.protocol_name.clone().filter(|_| is_newer))
             .with_assignments(if leads { self.share_out(joined) } else { Vec::new() });
-        let asked_at = self.backend.now().0;
-        let synced = self.coordinator.ask(Api::SyncGroup, &request, JOINS_WITHIN).await;
+        let requested_at = self.backend.now().0;
+        let synced = self.coordinator.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
         let Some(synced): Option<SyncGroupResponse> = synced else { return };
         if synced.error_code != codes::NONE {
             if is_stranger(synced.error_code) {
@@ -175,7 +176,7 @@ impl MemberAtWork {
         let mut sim = self.shared.lock();
         sim.stats.count("assignments", 1);
         sim.story.say(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
-        sim.oracle.assigned(GROUP, &by, &partitions, (asked_at, now), SESSION.as_nanos() as u64);
+        sim.oracle.assigned(GROUP, &by, &partitions, (requested_at, now), SESSION.as_nanos() as u64);
         let owned = partitions.into_iter().map(|name| (name, None)).collect();
         self.own.lock().belonging = Some(Belonging { by, owned, seen });
     }
@@ -209,20 +210,20 @@ impl MemberAtWork {
             .with_generation_id(by.generation)
             .with_member_id(text(&by.member))
             .with_group_instance_id(by.instance.as_deref().map(text));
-        let asked_at = self.backend.now().0;
-        let answer = self.coordinator.ask(Api::Heartbeat, &request, ANSWERS_WITHIN).await;
-        let Some(answer): Option<HeartbeatResponse> = answer else { return };
-        self.take_word(&by, answer.error_code, asked_at);
+        let requested_at = self.backend.now().0;
+        let response = self.coordinator.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
+        let Some(response): Option<HeartbeatResponse> = response else { return };
+        self.take_word(&by, response.error_code, requested_at);
     }
 
     /// What the node says to a member of a generation.
-    pub(super) fn take_word(&mut self, by: &Credentials, code: i16, asked_at: u64) {
+    pub(super) fn take_word(&mut self, by: &Credentials, code: i16, requested_at: u64) {
         if code == codes::NONE {
             let mut sim = self.shared.lock();
             if std::mem::take(&mut self.has_returned) {
                 sim.stats.count("members that a restart did not disturb", 1);
             }
-            return sim.oracle.groups.heard(GROUP, by, asked_at);
+            return sim.oracle.groups.heard(GROUP, by, requested_at);
         }
         if !turns_away(code) {
             return;
@@ -251,18 +252,18 @@ impl MemberAtWork {
             }
         };
         self.shared.lock().oracle.groups.stirs(GROUP, None);
-        let answer = self.coordinator.ask(Api::LeaveGroup, &request, ANSWERS_WITHIN).await;
-        let answer: Option<LeaveGroupResponse> = answer;
+        let response = self.coordinator.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
+        let response: Option<LeaveGroupResponse> = response;
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("members that left", 1);
         let groups = &mut sim.oracle.groups;
         groups.stirred(GROUP, None, None);
         let single =
-            |answer: &LeaveGroupResponse| answer.members.iter().all(|one| one.error_code == codes::NONE);
-        match answer {
+            |response: &LeaveGroupResponse| response.members.iter().all(|one| one.error_code == codes::NONE);
+        match response {
             None => groups.haunts(GROUP),
-            Some(answer) if answer.error_code == codes::NONE && single(&answer) => {
+            Some(response) if response.error_code == codes::NONE && single(&response) => {
                 groups.left(GROUP, &member, now);
             }
             Some(_) => {}
@@ -276,7 +277,7 @@ impl MemberAtWork {
             Dialect::Librdkafka => request.with_key(text(GROUP)),
             Dialect::Java => request.with_coordinator_keys(vec![text(GROUP)]),
         };
-        let told = self.coordinator.ask(Api::FindCoordinator, &request, ANSWERS_WITHIN).await;
+        let told = self.coordinator.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
         let told: Option<FindCoordinatorResponse> = told;
         let found = told.is_some_and(|told| {
             told.error_code == codes::NONE

@@ -11,9 +11,9 @@ pub(crate) use member::{Member, Progress};
 pub(crate) use membership::{consumer, is_stranger, read_assignment, turns_away};
 pub(crate) use producer::KafkaProducer;
 
-use crate::face::KafkaAsker;
 use crate::oracle::{Named, PartKey};
 use crate::sim::Shared;
+use crate::transport::KafkaClient;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long an answer may take that waits for nothing.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition as Kafka's metadata name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +44,17 @@ struct Catalog {
 
 impl Catalog {
     /// Asks for everything; creates nothing.
-    async fn ask(asker: &mut KafkaAsker, backend: &MemBackend, shared: &Shared) -> Option<Catalog> {
-        let asked_at = backend.now().0;
+    async fn fetch(rpc: &mut KafkaClient, backend: &MemBackend, shared: &Shared) -> Option<Catalog> {
+        let requested_at = backend.now().0;
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let told: MetadataResponse = asker.ask(Api::Metadata, &request, ANSWERS_WITHIN).await?;
+        let told: MetadataResponse = rpc.request(Api::Metadata, &request, REQUEST_TIMEOUT).await?;
         let (mut catalog, now) = (Catalog::default(), backend.now().0);
         let sim = shared.lock();
         for topic in told.topics {
             let Some(name) = topic.name.filter(|_| topic.error_code == 0) else { continue };
             for part in topic.partitions {
                 let named = (name.as_str().to_string(), part.partition_index as u32);
-                if let [key] = sim.oracle.topics.candidates(&named.0, named.1, asked_at, now)[..] {
+                if let [key] = sim.oracle.topics.candidates(&named.0, named.1, requested_at, now)[..] {
                     catalog.seats.insert(named.clone(), Seat { key, topic: TopicId(topic.topic_id) });
                 }
                 catalog.names.push(named);

@@ -2,14 +2,14 @@
 //! The idempotent one names topics by id, numbers its batches, and sends each again until its fate is known, also over
 //! restarts. The plain one names topics and sends once; nobody knows what became of what it heard nothing of.
 
-use super::{ANSWERS_WITHIN, Catalog, Seat, topic_name};
+use super::{Catalog, REQUEST_TIMEOUT, Seat, topic_name};
 use crate::chance::Chance;
-use crate::face::{Dialect, KafkaAsker};
 use crate::load::is_quiet;
 use crate::oracle::{Life, Named, PartKey, ProducerKind, Sent};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
 use crate::sim::Shared;
+use crate::transport::{Dialect, KafkaClient};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_io::mem::MemBackend;
@@ -82,7 +82,7 @@ impl KafkaProducer {
             own: self.clone(),
             backend: backend.clone(),
             shared: shared.clone(),
-            asker: KafkaAsker::new(backend, &plan, "kafka-producer", dialect, self.number),
+            rpc: KafkaClient::new(backend, &plan, "kafka-producer", dialect, self.number),
             catalog: Catalog::default(),
             acks: if self.is_idempotent { -1 } else { [-1, 1, 0][chance.below(3) as usize] },
             large: plan.large,
@@ -100,7 +100,7 @@ pub(crate) struct KafkaProducerAtWork {
     own: KafkaProducer,
     backend: MemBackend,
     shared: Shared,
-    asker: KafkaAsker,
+    rpc: KafkaClient,
     catalog: Catalog,
     acks: i16,
     large: u64,
@@ -139,7 +139,7 @@ impl KafkaProducerAtWork {
     }
 
     async fn look_around(&mut self) {
-        if let Some(catalog) = Catalog::ask(&mut self.asker, &self.backend, &self.shared).await {
+        if let Some(catalog) = Catalog::fetch(&mut self.rpc, &self.backend, &self.shared).await {
             self.catalog = catalog;
         }
     }
@@ -154,14 +154,14 @@ impl KafkaProducerAtWork {
             .map(|turn| keys.iter().filter_map(|key| self.parcel(*key, turn, fresh)).collect())
             .take_while(|request: &Vec<_>| !request.is_empty())
             .collect();
-        let questions: Vec<_> = requests.iter().map(|parcels| self.question(parcels)).collect();
+        let produce_requests: Vec<_> = requests.iter().map(|parcels| self.produce_request(parcels)).collect();
         if self.acks == 0 {
-            self.asker.say(Api::Produce, &questions, ANSWERS_WITHIN).await;
+            self.rpc.send_without_response(Api::Produce, &produce_requests, REQUEST_TIMEOUT).await;
         } else {
-            let answers = self.asker.burst(Api::Produce, &questions, ANSWERS_WITHIN).await;
-            for (parcels, answer) in requests.iter().zip(answers) {
-                let answer: Option<ProduceResponse> = answer;
-                let parts = answer.into_iter().flat_map(|answer| answer.responses);
+            let responses = self.rpc.pipeline(Api::Produce, &produce_requests, REQUEST_TIMEOUT).await;
+            for (parcels, response) in requests.iter().zip(responses) {
+                let response: Option<ProduceResponse> = response;
+                let parts = response.into_iter().flat_map(|response| response.responses);
                 let parts = parts.flat_map(|topic| topic.partition_responses);
                 parcels.iter().zip(parts).for_each(|((name, parcel), part)| self.settle(name, parcel, &part));
             }
@@ -245,7 +245,7 @@ impl KafkaProducerAtWork {
         Parcel { key: line.seat.key, ids, batch: builder.finish(), since: now }
     }
 
-    fn question(&self, parcels: &[(Named, Parcel)]) -> ProduceRequest {
+    fn produce_request(&self, parcels: &[(Named, Parcel)]) -> ProduceRequest {
         let kept = self.own.lock();
         // Two lives of a name are two topics.
         let topics = parcels.chunk_by(|one, next| one.1.key.topic == next.1.key.topic).map(|parcels| {
@@ -254,7 +254,7 @@ impl KafkaProducerAtWork {
                 part.with_records(Some(parcel.batch.clone()))
             });
             let topic = TopicProduceData::default().with_partition_data(parts.collect());
-            match self.asker.dialect {
+            match self.rpc.dialect {
                 Dialect::Java => topic.with_topic_id(kept.lines[&parcels[0].1.key].seat.topic.0),
                 Dialect::Librdkafka => topic.with_name(topic_name(&parcels[0].0.0)),
             }
@@ -329,7 +329,7 @@ impl KafkaProducerAtWork {
             .with_transaction_timeout_ms(60_000)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let told = self.asker.ask(Api::InitProducerId, &request, ANSWERS_WITHIN).await;
+        let told = self.rpc.request(Api::InitProducerId, &request, REQUEST_TIMEOUT).await;
         let told: Option<InitProducerIdResponse> = told;
         let told = told.filter(|told| told.error_code == codes::NONE);
         let identity = told.map(|told| (ProducerId(told.producer_id.0), told.producer_epoch));

@@ -3,10 +3,10 @@
 
 use super::member::{GROUP, MemberAtWork};
 use super::membership::{group_id, turns_away};
-use super::{ANSWERS_WITHIN, Seat, by_topic, text, topic_name};
-use crate::face::Dialect;
+use super::{REQUEST_TIMEOUT, Seat, by_topic, text, topic_name};
 use crate::oracle::{Credentials, Named};
 use crate::payload::open;
+use crate::transport::Dialect;
 use flumen_io::IoBackend;
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
 use flumen_kafka::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -25,12 +25,12 @@ use std::time::Duration;
 const EARLIEST: i64 = -2;
 
 /// What an answer says of a partition, whichever way it names the topic.
-fn take_part(answer: &mut FetchResponse, name: &Named, seat: Seat) -> Option<PartitionData> {
+fn take_part(response: &mut FetchResponse, name: &Named, seat: Seat) -> Option<PartitionData> {
     let is_its = |topic: &FetchableTopicResponse| match topic.topic_id.is_nil() {
         true => topic.topic.as_str() == name.0,
         false => topic.topic_id == seat.topic.0,
     };
-    answer.responses.iter_mut().filter(|topic| is_its(topic)).find_map(|topic| {
+    response.responses.iter_mut().filter(|topic| is_its(topic)).find_map(|topic| {
         let place = topic.partitions.iter().position(|part| part.partition_index == name.1 as i32)?;
         Some(topic.partitions.swap_remove(place))
     })
@@ -52,8 +52,8 @@ impl MemberAtWork {
         if wanted.is_empty() {
             return;
         }
-        let is_patient = self.chance.one_in(1, 3);
-        let wait_ms = if is_patient { self.chance.below(500) as i32 } else { 0 };
+        let is_long_poll = self.chance.one_in(1, 3);
+        let wait_ms = if is_long_poll { self.chance.below(500) as i32 } else { 0 };
         if self.chance.one_in(1, 4) {
             self.bytes_max = self.chance.skewed(1, 1 << 20) as i32;
         }
@@ -81,39 +81,39 @@ impl MemberAtWork {
             Dialect::Java => self.session.shorten(request),
             Dialect::Librdkafka => request,
         };
-        let asked_at = self.backend.now().0;
-        let within = ANSWERS_WITHIN + Duration::from_millis(wait_ms as u64);
-        let answer: Option<FetchResponse> = self.broker.ask(Api::Fetch, &request, within).await;
-        self.session.answered(answer.as_ref());
-        let Some(mut answer) = answer else { return };
+        let requested_at = self.backend.now().0;
+        let within = REQUEST_TIMEOUT + Duration::from_millis(wait_ms as u64);
+        let response: Option<FetchResponse> = self.broker.request(Api::Fetch, &request, within).await;
+        self.session.on_response(response.as_ref());
+        let Some(mut response) = response else { return };
         self.shared.count("fetches through Kafka", 1);
-        if answer.error_code != codes::NONE {
+        if response.error_code != codes::NONE {
             return self.shared.count("fetch sessions that began anew", 1);
         }
         let mut passed = Vec::new();
         for (name, (seat, next)) in wanted {
             // In a session there is no word of what has nothing new.
-            let Some(part) = take_part(&mut answer, &name, seat) else {
-                assert!(answer.session_id != 0, "an answer without a session has everything");
+            let Some(part) = take_part(&mut response, &name, seat) else {
+                assert!(response.session_id != 0, "an answer without a session has everything");
                 continue;
             };
             // What is committed would lead there again.
             if part.error_code == Code::OffsetOutOfRange.kafka() {
                 passed.push((name.clone(), ()));
             }
-            self.take_fetched(&name, seat, next, part, asked_at);
+            self.take_fetched(&name, seat, next, part, requested_at);
         }
         if !passed.is_empty() {
-            self.ask_start(&passed).await;
+            self.fetch_log_start(&passed).await;
         }
     }
 
-    fn take_fetched(&mut self, name: &Named, seat: Seat, next: u64, part: PartitionData, asked_at: u64) {
+    fn take_fetched(&mut self, name: &Named, seat: Seat, next: u64, part: PartitionData, requested_at: u64) {
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         // Whoever names a topic may be answered with another life of its name.
         let is_certain = self.broker.dialect == Dialect::Java
-            || sim.oracle.topics.candidates(&name.0, name.1, asked_at, now) == [seat.key];
+            || sim.oracle.topics.candidates(&name.0, name.1, requested_at, now) == [seat.key];
         let reached = match part.error_code {
             codes::NONE if is_certain => {
                 let reading = open(&part.records.unwrap_or_default());
@@ -154,14 +154,14 @@ impl MemberAtWork {
         if unknown.iter().any(|(name, ())| !self.catalog.seats.contains_key(name)) {
             self.look_around().await;
         }
-        self.ask_committed(&unknown).await;
+        self.fetch_committed(&unknown).await;
         let unknown = of(self);
         if !unknown.is_empty() {
-            self.ask_start(&unknown).await;
+            self.fetch_log_start(&unknown).await;
         }
     }
 
-    async fn ask_committed(&mut self, unknown: &[(Named, ())]) {
+    async fn fetch_committed(&mut self, unknown: &[(Named, ())]) {
         let numbers = |parts: &[(Named, ())]| parts.iter().map(|((_, number), ())| *number as i32).collect();
         let request = OffsetFetchRequest::default();
         let request = match self.coordinator.dialect {
@@ -181,18 +181,18 @@ impl MemberAtWork {
                 request.with_groups(vec![group.with_topics(Some(topics.collect()))])
             }
         };
-        let asked_at = self.backend.now().0;
-        let answer = self.coordinator.ask(Api::OffsetFetch, &request, ANSWERS_WITHIN).await;
-        let Some(answer): Option<OffsetFetchResponse> = answer else { return };
-        let code = answer.groups.first().map_or(answer.error_code, |group| group.error_code);
+        let requested_at = self.backend.now().0;
+        let response = self.coordinator.request(Api::OffsetFetch, &request, REQUEST_TIMEOUT).await;
+        let Some(response): Option<OffsetFetchResponse> = response else { return };
+        let code = response.groups.first().map_or(response.error_code, |group| group.error_code);
         if code != codes::NONE {
             return self.shared.count(&format!("positions refused: {code}"), 1);
         }
-        let single = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let single = response.topics.iter().flat_map(|topic| &topic.partitions);
         let single = single.map(|part| (part.error_code, part.committed_offset));
-        let many = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+        let many = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
         let found = single.chain(many.map(|part| (part.error_code, part.committed_offset)));
-        let window = (asked_at, self.backend.now().0);
+        let window = (requested_at, self.backend.now().0);
         for ((name, ()), (_, offset)) in
             unknown.iter().zip(found).filter(|(_, (code, _))| *code == codes::NONE)
         {
@@ -211,7 +211,7 @@ impl MemberAtWork {
         }
     }
 
-    async fn ask_start(&mut self, unknown: &[(Named, ())]) {
+    async fn fetch_log_start(&mut self, unknown: &[(Named, ())]) {
         let topics = by_topic(unknown).map(|parts| {
             let part = |((_, number), ()): &(Named, ())| {
                 ListOffsetsPartition::default().with_partition_index(*number as i32).with_timestamp(EARLIEST)
@@ -221,9 +221,9 @@ impl MemberAtWork {
         });
         let request =
             ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect());
-        let answer = self.broker.ask(Api::ListOffsets, &request, ANSWERS_WITHIN).await;
-        let Some(answer): Option<ListOffsetsResponse> = answer else { return };
-        let found = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = self.broker.request(Api::ListOffsets, &request, REQUEST_TIMEOUT).await;
+        let Some(response): Option<ListOffsetsResponse> = response else { return };
+        let found = response.topics.iter().flat_map(|topic| &topic.partitions);
         for ((name, ()), part) in unknown.iter().zip(found).filter(|(_, part)| part.error_code == codes::NONE)
         {
             self.go_to(name, u64::try_from(part.offset).ok());
@@ -235,9 +235,9 @@ impl MemberAtWork {
         let of =
             self.own.lock().belonging.as_ref().map(|belonging| (belonging.by.clone(), belonging.offsets()));
         let Some((by, offsets)) = of.filter(|(_, offsets)| !offsets.is_empty()) else { return };
-        let asked_at = self.backend.now().0;
+        let requested_at = self.backend.now().0;
         if let Some(code) = self.commit_as(&by, &offsets).await {
-            self.take_word(&by, code, asked_at);
+            self.take_word(&by, code, requested_at);
         }
     }
 
@@ -259,12 +259,13 @@ impl MemberAtWork {
             .with_member_id(text(&by.member))
             .with_group_instance_id(by.instance.as_deref().map(text))
             .with_topics(topics.collect());
-        let asked_at = self.backend.now().0;
-        let id = self.shared.lock().oracle.groups.commits(GROUP, offsets, asked_at);
-        let answer = self.coordinator.ask(Api::OffsetCommit, &request, ANSWERS_WITHIN).await;
-        let answer: OffsetCommitResponse = answer?;
+        let requested_at = self.backend.now().0;
+        let id = self.shared.lock().oracle.groups.commits(GROUP, offsets, requested_at);
+        let response = self.coordinator.request(Api::OffsetCommit, &request, REQUEST_TIMEOUT).await;
+        let response: OffsetCommitResponse = response?;
         let now = self.backend.now().0;
-        let mut parts = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error_code);
+        let mut parts =
+            response.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error_code);
         let codes: Vec<i16> = parts.by_ref().collect();
         let mut sim = self.shared.lock();
         // A topic that is gone is refused by itself; what is left of such a commit may be kept or not.
@@ -273,7 +274,7 @@ impl MemberAtWork {
         match code {
             None => {
                 sim.stats.count("commits acked through Kafka", 1);
-                sim.oracle.committed(GROUP, id, by, asked_at, now);
+                sim.oracle.committed(GROUP, id, by, requested_at, now);
             }
             Some(_) if refused.is_some() => sim.oracle.groups.commit_refused(GROUP, id),
             Some(_) => {}

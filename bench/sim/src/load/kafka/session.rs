@@ -37,9 +37,9 @@ impl FetchSession {
     }
 
     /// The answer came, or there was none.
-    pub(super) fn answered(&mut self, answer: Option<&FetchResponse>) {
-        match answer.filter(|answer| answer.error_code == 0 && answer.session_id != 0) {
-            Some(answer) => (self.id, self.epoch) = (answer.session_id, self.epoch + 1),
+    pub(super) fn on_response(&mut self, response: Option<&FetchResponse>) {
+        match response.filter(|response| response.error_code == 0 && response.session_id != 0) {
+            Some(response) => (self.id, self.epoch) = (response.session_id, self.epoch + 1),
             None => *self = FetchSession::default(),
         }
     }

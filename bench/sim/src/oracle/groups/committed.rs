@@ -8,7 +8,7 @@ use super::Named;
 use std::collections::BTreeMap;
 
 /// No question for positions is under way for longer, in nanoseconds.
-const ASKS_FOR_MAX: u64 = 60_000_000_000;
+const REQUEST_DURATION_MAX: u64 = 60_000_000_000;
 
 /// A commit's name, never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ pub struct CommitId(u64);
 struct Commit {
     id: CommitId,
     offset: u64,
-    asked_at: u64,
+    requested_at: u64,
     /// When it was acked, and of which life of the topic, where that is certain.
     acked: Option<(PartKey, u64)>,
     /// It has been carried out by then, or never is.
@@ -43,11 +43,11 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    pub(super) fn asked(&mut self, offsets: &[(Named, u64)], now: u64) -> CommitId {
+    pub(super) fn requested(&mut self, offsets: &[(Named, u64)], now: u64) -> CommitId {
         (self.count, self.latest) = (self.count + 1, now);
         let id = CommitId(self.count);
         for (name, offset) in offsets {
-            let commit = Commit { id, offset: *offset, asked_at: now, acked: None, over_at: None };
+            let commit = Commit { id, offset: *offset, requested_at: now, acked: None, over_at: None };
             self.of.entry(name.clone()).or_default().push(commit);
         }
         id
@@ -63,7 +63,7 @@ impl Commits {
             if let Some(commit) = commits.iter_mut().find(|commit| commit.id == id) {
                 commit.acked = life(name).map(|key| (key, now));
                 commit.over_at = Some(now);
-                forget(commits, now.saturating_sub(ASKS_FOR_MAX));
+                forget(commits, now.saturating_sub(REQUEST_DURATION_MAX));
             }
         }
     }
@@ -82,20 +82,20 @@ impl Commits {
         group: &str,
         part: &Part,
         found: Option<u64>,
-        (asked_at, now): (u64, u64),
+        (requested_at, now): (u64, u64),
         findings: &mut Findings,
     ) {
         let commits = self.of.get(&part.name).map_or(&[][..], Vec::as_slice);
         let settled = |commit: &&Commit| {
-            commit.acked.is_some_and(|(key, acked_at)| key == part.key && acked_at <= asked_at)
+            commit.acked.is_some_and(|(key, acked_at)| key == part.key && acked_at <= requested_at)
         };
         let is_replaced = |one: &Commit| {
             one.over_at.is_some_and(|over| {
-                over < part.born_at || commits.iter().filter(settled).any(|newer| over <= newer.asked_at)
+                over < part.born_at || commits.iter().filter(settled).any(|newer| over <= newer.requested_at)
             })
         };
         let may_be = |commit: &&Commit| {
-            commit.asked_at <= now
+            commit.requested_at <= now
                 && commit.acked.is_none_or(|(key, _)| key == part.key)
                 && !is_replaced(commit)
         };
@@ -115,6 +115,6 @@ impl Commits {
 /// Forgets what no question that is under way can be answered with.
 fn forget(commits: &mut Vec<Commit>, before: u64) {
     let settled = commits.iter().filter(|commit| commit.acked.is_some_and(|(_, at)| at <= before));
-    let newest = settled.map(|commit| commit.asked_at).max().unwrap_or(0);
+    let newest = settled.map(|commit| commit.requested_at).max().unwrap_or(0);
     commits.retain(|commit| commit.over_at.is_none_or(|over| over > newest));
 }

@@ -44,8 +44,14 @@ impl Fences {
     }
 
     /// A commit that was asked for at `asked_at` is acked.
-    pub(super) fn committed(&self, group: &str, by: &Credentials, asked_at: u64, findings: &mut Findings) {
-        let is_before = |since: &u64| *since < asked_at;
+    pub(super) fn committed(
+        &self,
+        group: &str,
+        by: &Credentials,
+        requested_at: u64,
+        findings: &mut Findings,
+    ) {
+        let is_before = |since: &u64| *since < requested_at;
         let newer = self.begun.range(by.generation.saturating_add(1)..).find(|(_, since)| is_before(since));
         let why = if let Some((newer, _)) = newer {
             format!("generation {newer} had begun")

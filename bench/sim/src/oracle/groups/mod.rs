@@ -111,13 +111,13 @@ impl Groups {
     }
 
     /// A member asked something at `asked_at` that was granted as to a living one.
-    pub fn heard(&mut self, group: &str, by: &Credentials, asked_at: u64) {
-        self.group(group).stays.heard(by, asked_at);
+    pub fn heard(&mut self, group: &str, by: &Credentials, requested_at: u64) {
+        self.group(group).stays.heard(by, requested_at);
     }
 
     /// Positions are to be committed.
     pub fn commits(&mut self, group: &str, offsets: &[(Named, u64)], now: u64) -> CommitId {
-        self.group(group).commits.asked(offsets, now)
+        self.group(group).commits.requested(offsets, now)
     }
 
     /// The node refused to commit them.
@@ -133,13 +133,13 @@ impl Oracle {
         group: &str,
         to: &Credentials,
         partitions: &[Named],
-        (asked_at, now): (u64, u64),
+        (requested_at, now): (u64, u64),
         session: u64,
     ) {
         let of = self.groups.group(group);
         of.owners.assigned(group, to, partitions, &mut self.findings);
         of.fences.assigned(to, now);
-        of.stays.assigned(to, asked_at, session);
+        of.stays.assigned(to, requested_at, session);
     }
 
     /// A living member was told that it must join again, or that it is none.
@@ -148,18 +148,16 @@ impl Oracle {
     }
 
     /// Positions that were asked for at `asked_at` are committed.
-    pub fn committed(&mut self, group: &str, id: CommitId, by: &Credentials, asked_at: u64, now: u64) {
+    pub fn committed(&mut self, group: &str, id: CommitId, by: &Credentials, requested_at: u64, now: u64) {
         let topics = &self.topics;
         let of = self.groups.group(group);
-        of.fences.committed(group, by, asked_at, &mut self.findings);
-        of.commits.acked(
-            id,
-            now,
-            |(name, number)| match topics.candidates(name, *number, asked_at, now)[..] {
+        of.fences.committed(group, by, requested_at, &mut self.findings);
+        of.commits.acked(id, now, |(name, number)| {
+            match topics.candidates(name, *number, requested_at, now)[..] {
                 [key] => Some(key),
                 _ => None,
-            },
-        );
+            }
+        });
     }
 
     /// Somebody asked at `asked_at` what is committed for a partition, through whichever protocol.
@@ -168,13 +166,14 @@ impl Oracle {
         group: &str,
         key: PartKey,
         found: Option<u64>,
-        (asked_at, now): (u64, u64),
+        (requested_at, now): (u64, u64),
     ) {
         let run = self.topics.run(key.topic);
         if run.life == Life::Live {
-            let part = committed::Part { key, name: (run.name.clone(), key.number), born_at: run.asked_at };
+            let part =
+                committed::Part { key, name: (run.name.clone(), key.number), born_at: run.requested_at };
             let commits = &self.groups.group(group).commits;
-            commits.found(group, &part, found, (asked_at, now), &mut self.findings);
+            commits.found(group, &part, found, (requested_at, now), &mut self.findings);
         }
     }
 

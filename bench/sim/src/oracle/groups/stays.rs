@@ -74,19 +74,19 @@ impl Stays {
         self.restless = false;
     }
 
-    pub(super) fn assigned(&mut self, to: &Credentials, asked_at: u64, session: u64) {
+    pub(super) fn assigned(&mut self, to: &Credentials, requested_at: u64, session: u64) {
         if to.generation == self.generation
             && let Some(heard) = self.members.get_mut(to.who())
         {
-            *heard = Some(Heard { at: asked_at, session });
+            *heard = Some(Heard { at: requested_at, session });
         }
     }
 
-    pub(super) fn heard(&mut self, by: &Credentials, asked_at: u64) {
+    pub(super) fn heard(&mut self, by: &Credentials, requested_at: u64) {
         if by.generation == self.generation
             && let Some(Some(heard)) = self.members.get_mut(by.who())
         {
-            heard.at = heard.at.max(asked_at);
+            heard.at = heard.at.max(requested_at);
         }
     }
 

@@ -7,10 +7,10 @@ use super::kept::{CONSUMER, found, named};
 use super::member::{Member, Waiting, said};
 use super::wanted::Wanted;
 use super::{ConsumerGroup, next};
-use crate::groups::ask::{Heartbeat, Join, JoinGroup, Joined, SyncGroup, Synced};
 use crate::groups::coordinator::Effect;
 use crate::groups::group::{Turn, inconsistent, rebalancing, unknown_member, uuid};
 use crate::groups::member::{Call, millis, owned};
+use crate::groups::requests::{Heartbeat, Join, JoinGroup, Joined, SyncGroup, Synced};
 use crate::offsets::Generation;
 use flumen_model::{Code, Error, Mono, Result};
 
@@ -20,28 +20,31 @@ impl ConsumerGroup {
         &mut self,
         turn: &mut Turn<'_>,
         call: Call,
-        ask: JoinGroup,
+        request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
-        let said = said(&ask.protocols).filter(|_| ask.protocol_type == CONSUMER);
+        let said = said(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
         let said =
             said.ok_or_else(|| inconsistent("the group's members are consumers, and this one is not"))?;
-        let others = || self.members.iter().filter(|(id, _)| ***id != *ask.member).map(|(_, member)| member);
-        if !ask.protocols.iter().any(|protocol| others().all(|member| member.knows(&protocol.name))) {
+        let others =
+            || self.members.iter().filter(|(id, _)| ***id != *request.member).map(|(_, member)| member);
+        if !request.protocols.iter().any(|protocol| others().all(|member| member.knows(&protocol.name))) {
             return Err(inconsistent("no protocol is known to the member and to all of the group"));
         }
-        let holder = ask.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
-        let id: Box<str> = match ask.member.as_str() {
-            "" => format!("{}-{}", ask.instance.as_ref().unwrap_or(&ask.client_id), uuid(chance)).into(),
+        let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
+        let id: Box<str> = match request.member.as_str() {
+            "" => {
+                format!("{}-{}", request.instance.as_ref().unwrap_or(&request.client_id), uuid(chance)).into()
+            }
             id => id.into(),
         };
-        if ask.member.is_empty() && ask.instance.is_none() && ask.member_id_first {
+        if request.member.is_empty() && request.instance.is_none() && request.member_id_first {
             turn.out.push(Effect::Joined(call, Ok(Join::WithId(id.into()))));
             return Ok(());
         }
         let is_new = !self.members.contains_key(&id);
         match holder.filter(|holder| *holder != id) {
-            Some(holder) if ask.member.is_empty() => self.rename(turn, &holder, &id),
+            Some(holder) if request.member.is_empty() => self.rename(turn, &holder, &id),
             Some(_) => {
                 return Err(Error::new(Code::FencedInstance, "another member took over the static name"));
             }
@@ -49,12 +52,12 @@ impl ConsumerGroup {
         }
         if !self.members.contains_key(&id) {
             self.check_room(turn)?;
-            self.add(turn, &id, ask.instance.as_deref(), ask.session_timeout_ms);
+            self.add(turn, &id, request.instance.as_deref(), request.session_timeout_ms);
         }
         let member = self.members.get_mut(&id).expect("it is there by now");
-        (member.session_ms, member.rebalance_ms) = (ask.session_timeout_ms, ask.rebalance_timeout_ms);
-        (member.client_id, member.client_host) = (ask.client_id.into(), ask.client_host.into());
-        (member.is_away, member.assignor, member.classic) = (false, None, Some(owned(ask.protocols)));
+        (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
+        (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
+        (member.is_away, member.assignor, member.classic) = (false, None, Some(owned(request.protocols)));
         if self.want(turn.topics, &id, Wanted::new(said.topics, None)) || is_new {
             self.epoch = next(self.epoch);
         }
@@ -79,17 +82,22 @@ impl ConsumerGroup {
     }
 
     /// Tells a classic member its partitions.
-    pub(in crate::groups) fn sync(&mut self, turn: &mut Turn<'_>, call: Call, ask: &SyncGroup) -> Result<()> {
+    pub(in crate::groups) fn sync(
+        &mut self,
+        turn: &mut Turn<'_>,
+        call: Call,
+        request: &SyncGroup,
+    ) -> Result<()> {
         let (epoch, now) = (self.epoch, turn.now);
-        let member = self.classic_member(&ask.member, ask.instance.as_deref(), ask.generation)?;
+        let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         if member.is_guess || (member.epoch != epoch && member.revoking.is_empty()) {
             return Err(member.call_back(now));
         }
         member.renew(now);
-        let member = &self.members[&*ask.member];
+        let member = &self.members[&*request.member];
         let synced = Synced {
             protocol_type: CONSUMER.into(),
-            protocol: ask.protocol.as_deref().unwrap_or_default().into(),
+            protocol: request.protocol.as_deref().unwrap_or_default().into(),
             assignment: Given::write(&named(member.assigned.keys(), turn.topics), &[]),
         };
         turn.out.push(Effect::Synced(call, Ok(synced)));
@@ -97,13 +105,13 @@ impl ConsumerGroup {
     }
 
     /// A classic member lives, and hears whether it must join again.
-    pub(in crate::groups) fn heartbeat(&mut self, now: Mono, ask: &Heartbeat) -> Result<()> {
+    pub(in crate::groups) fn heartbeat(&mut self, now: Mono, request: &Heartbeat) -> Result<()> {
         let epoch = self.epoch;
-        let member = self.classic_member(&ask.member, ask.instance.as_deref(), ask.generation)?;
+        let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         member.renew(now);
         let is_behind = member.is_guess || member.epoch != epoch || !member.revoking.is_empty();
-        if is_behind || self.can_take(&self.members[&*ask.member]) {
-            let member = self.members.get_mut(&*ask.member).expect("it was looked at");
+        if is_behind || self.can_take(&self.members[&*request.member]) {
+            let member = self.members.get_mut(&*request.member).expect("it was looked at");
             return Err(member.call_back(now));
         }
         Ok(())

@@ -5,7 +5,7 @@ use super::embedded::{Given, Said};
 use super::kept::{CONSUMER, named};
 use super::member::Member;
 use super::share::by_topic;
-use crate::groups::ask::{
+use crate::groups::requests::{
     ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupStatus,
     MemberDescription,
 };

@@ -4,10 +4,10 @@
 use super::ConsumerGroup;
 use super::member::{Held, Member};
 use super::share::{Place, Share, by_topic};
-use crate::groups::ask::Heard;
 use crate::groups::coordinator::Effect;
 use crate::groups::group::Turn;
 use crate::groups::member::millis;
+use crate::groups::requests::Heard;
 use flumen_model::Mono;
 
 impl ConsumerGroup {

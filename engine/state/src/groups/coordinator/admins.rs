@@ -1,8 +1,8 @@
 //! What people and tools may do with groups, and what they see of them.
 
 use super::{Coordinator, Kind, unknown_group};
-use crate::groups::ask::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::groups::consumer::{describe_empty, is_of_consumers};
+use crate::groups::requests::{ConsumerGroupDescription, ConsumerStatus, GroupDescription, GroupListing};
 use crate::offsets::Generation;
 use flumen_model::{Code, Error, Result};
 

@@ -2,9 +2,9 @@
 //! durable before anybody is told.
 
 use super::{First, Group, NEW_MEMBER_MS, Phase, Turn, rebalancing, unknown_member};
-use crate::groups::ask::{Join, JoinGroup};
 use crate::groups::coordinator::{Effect, Why};
 use crate::groups::member::{Call, Member, millis};
+use crate::groups::requests::{Join, JoinGroup};
 use crate::offsets::Generation;
 use bytes::Bytes;
 use flumen_model::node::limits::GROUP_STORED_WHOLE_BYTES_MAX;
@@ -25,17 +25,17 @@ impl Group {
     }
 
     /// Takes in a new member, whose join then waits.
-    pub(super) fn add(&mut self, turn: &mut Turn<'_>, call: Call, id: Box<str>, ask: JoinGroup) {
+    pub(super) fn add(&mut self, turn: &mut Turn<'_>, call: Call, id: Box<str>, request: JoinGroup) {
         if let Phase::Preparing { first: Some(first), .. } = &mut self.phase {
             first.grew = true;
         }
         if self.members.is_empty() {
-            self.protocol_type = ask.protocol_type.as_str().into();
+            self.protocol_type = request.protocol_type.as_str().into();
         }
         if self.leader.is_empty() {
             self.leader = id.clone();
         }
-        let member = Member::new(id.clone(), ask, call, turn.now.plus(NEW_MEMBER_MS));
+        let member = Member::new(id.clone(), request, call, turn.now.plus(NEW_MEMBER_MS));
         if let Some(instance) = &member.told.instance {
             self.statics.insert(instance.clone(), id.clone());
         }
@@ -51,7 +51,7 @@ impl Group {
         call: Call,
         old: &str,
         id: Box<str>,
-        ask: JoinGroup,
+        request: JoinGroup,
     ) {
         let mut member = self.members.remove(old).expect("a static name belongs to a member");
         let fenced = || Error::new(Code::FencedInstance, "another member took over the static name");
@@ -65,8 +65,8 @@ impl Group {
         if *leader == *old {
             self.leader = id.clone();
         }
-        let may_skip = ask.may_skip_assignment;
-        member.update(ask);
+        let may_skip = request.may_skip_assignment;
+        member.update(request);
         member.renew(turn.now);
         member.told.id = id.clone();
         let instance = member.told.instance.clone().expect("only static members are replaced");

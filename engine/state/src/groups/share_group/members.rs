@@ -147,26 +147,26 @@ impl ShareMembers {
     pub fn hear(
         &mut self,
         now: Mono,
-        ask: &ShareHeartbeat,
+        request: &ShareHeartbeat,
         stored: &ShareGroup,
         topics: &MetadataView,
         bounds: &Settings,
     ) -> Result<Heard> {
-        let (joins, id) = (ask.joins()?, ask.member.as_str());
-        if ask.epoch == LEAVES {
-            self.remove(&ask.group, id);
+        let (joins, id) = (request.joins()?, request.member.as_str());
+        if request.epoch == LEAVES {
+            self.remove(&request.group, id);
             return Ok(Heard { member: id.into(), epoch: LEAVES, again_ms: 0, assigned: None });
         }
-        if !joins && ask.epoch > self.member(ask).ok_or_else(unknown_member)?.epoch {
+        if !joins && request.epoch > self.member(request).ok_or_else(unknown_member)?.epoch {
             return Err(Error::new(
                 Code::FencedMemberEpoch,
                 "the member was never told this epoch: join again",
             ));
         }
-        if let Some(names) = &ask.topics {
-            self.subscribe(ask, names, bounds)?;
+        if let Some(names) = &request.topics {
+            self.subscribe(request, names, bounds)?;
         }
-        let group = self.groups.get_mut(ask.group.as_str()).expect("the member is in it");
+        let group = self.groups.get_mut(request.group.as_str()).expect("the member is in it");
         let as_of = (group.epoch, topics.version());
         let stripes = (group.members[id].as_of != as_of).then(|| group.stripes_of(id, topics));
         let member = group.members.get_mut(id).expect("it was there, or has joined");
@@ -175,7 +175,7 @@ impl ShareMembers {
         }
         (member.as_of, member.gone_at) = (as_of, now.plus(millis(stored.session_ms())));
         // An older epoch says that an answer was lost.
-        let is_news = ask.epoch != member.epoch || ask.topics.is_some();
+        let is_news = request.epoch != member.epoch || request.topics.is_some();
         let again_ms = self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
         Ok(Heard {
             member: id.into(),
@@ -185,16 +185,16 @@ impl ShareMembers {
         })
     }
 
-    fn member(&self, ask: &ShareHeartbeat) -> Option<&Member> {
-        self.groups.get(ask.group.as_str())?.members.get(ask.member.as_str())
+    fn member(&self, request: &ShareHeartbeat) -> Option<&Member> {
+        self.groups.get(request.group.as_str())?.members.get(request.member.as_str())
     }
 
-    fn subscribe(&mut self, ask: &ShareHeartbeat, names: &[String], bounds: &Settings) -> Result<()> {
-        let words = ask.member.len() + ask.client_id.len() + ask.client_host.len();
+    fn subscribe(&mut self, request: &ShareHeartbeat, names: &[String], bounds: &Settings) -> Result<()> {
+        let words = request.member.len() + request.client_id.len() + request.client_host.len();
         let bytes =
             (MEMBER_BYTES + words + names.iter().map(|name| TOPIC_BYTES + name.len()).sum::<usize>()) as u64;
-        let before = self.member(ask).map(|member| member.bytes);
-        let members = self.groups.get(ask.group.as_str()).map_or(0, |group| group.members.len());
+        let before = self.member(request).map(|member| member.bytes);
+        let members = self.groups.get(request.group.as_str()).map_or(0, |group| group.members.len());
         let all_bytes = self.bytes - before.unwrap_or(0) + bytes;
         if (before.is_none() && members >= bounds.members_max) || all_bytes > bounds.bytes_max {
             let message = format!(
@@ -203,10 +203,10 @@ impl ShareMembers {
             return Err(Error::new(Code::GroupFull, message));
         }
         (self.count, self.bytes) = (self.count + i32::from(before.is_none()), all_bytes);
-        let group = self.groups.entry(ask.group.as_str().into()).or_default();
-        let member = group.members.entry(ask.member.as_str().into()).or_default();
+        let group = self.groups.entry(request.group.as_str().into()).or_default();
+        let member = group.members.entry(request.member.as_str().into()).or_default();
         (member.client_id, member.client_host) =
-            (ask.client_id.as_str().into(), ask.client_host.as_str().into());
+            (request.client_id.as_str().into(), request.client_host.as_str().into());
         member.bytes = bytes;
         let topics = names.iter().map(|name| name.as_str().into()).collect();
         if member.topics != topics {

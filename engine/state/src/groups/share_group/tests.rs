@@ -27,7 +27,7 @@ fn jobs(partitions: u32) -> MetadataView {
 }
 
 fn beat(members: &mut ShareMembers, topics: &MetadataView, number: usize, epoch: i32) -> Result<Heard> {
-    let ask = ShareHeartbeat {
+    let request = ShareHeartbeat {
         group: "crew".into(),
         member: number.to_string(),
         epoch,
@@ -36,7 +36,7 @@ fn beat(members: &mut ShareMembers, topics: &MetadataView, number: usize, epoch:
         topics: (epoch == 0).then(|| vec!["jobs".into()]),
     };
     let bounds = Settings { members_max: 350, ..Settings::of(&Limits::simulation()) };
-    members.hear(Mono(0), &ask, &ShareGroup::default(), topics, &bounds)
+    members.hear(Mono(0), &request, &ShareGroup::default(), topics, &bounds)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::groups::*;
 use flumen_model::Code;
 
 fn commit(node: &mut Node, generation: i32, member: &str, instance: Option<&str>) -> Result<(), Code> {
-    let ask = CommitOffsets {
+    let request = CommitOffsets {
         group: "g".into(),
         generation,
         member: member.into(),
@@ -14,7 +14,7 @@ fn commit(node: &mut Node, generation: i32, member: &str, instance: Option<&str>
         offsets: Vec::new(),
     };
     let is_known = node.offsets.subscription("g").is_some();
-    node.coordinator.check_commit(node.now, &ask, is_known).map_err(|error| error.code)
+    node.coordinator.check_commit(node.now, &request, is_known).map_err(|error| error.code)
 }
 
 #[test]

@@ -112,18 +112,18 @@ impl Node {
         Call(self.calls)
     }
 
-    pub(super) fn join(&mut self, ask: JoinGroup) -> Call {
+    pub(super) fn join(&mut self, request: JoinGroup) -> Call {
         let call = self.call();
         let chance = 0x1234_5678 * u128::from(call.0);
-        let stored = self.offsets.subscription(&ask.group).and_then(Subscription::generation);
-        self.coordinator.join(self.now, call, ask, chance, stored);
+        let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
+        self.coordinator.join(self.now, call, request, chance, stored);
         self.work();
         call
     }
 
-    pub(super) fn sync(&mut self, ask: SyncGroup) -> Call {
+    pub(super) fn sync(&mut self, request: SyncGroup) -> Call {
         let call = self.call();
-        self.coordinator.sync(self.now, call, ask);
+        self.coordinator.sync(self.now, call, request);
         self.work();
         call
     }
@@ -134,10 +134,10 @@ impl Node {
         self.topics = topics;
     }
 
-    pub(super) fn beat(&mut self, ask: ConsumerHeartbeat) -> Call {
+    pub(super) fn beat(&mut self, request: ConsumerHeartbeat) -> Call {
         let call = self.call();
-        let stored = self.offsets.subscription(&ask.group).and_then(Subscription::generation);
-        self.coordinator.consumer_heartbeat(self.now, call, ask, u128::from(call.0), stored);
+        let stored = self.offsets.subscription(&request.group).and_then(Subscription::generation);
+        self.coordinator.consumer_heartbeat(self.now, call, request, u128::from(call.0), stored);
         self.work();
         call
     }

@@ -101,7 +101,7 @@ impl Ring {
         let client = &mut self.clients[number];
         client.protocols =
             if chance.is_multiple_of(4) { vec!["sticky", "range"] } else { vec!["range", "sticky"] };
-        let ask = JoinGroup {
+        let request = JoinGroup {
             instance: client.instance.clone(),
             protocols: protocols(&client.protocols),
             member_id_first: chance.is_multiple_of(2),
@@ -110,7 +110,7 @@ impl Ring {
             rebalance_timeout_ms: 4_000,
             ..consumer(&client.id)
         };
-        State::Joining(self.node.join(ask))
+        State::Joining(self.node.join(request))
     }
 
     fn sync(&mut self, number: usize, joined: &Joined) -> State {
@@ -122,7 +122,7 @@ impl Ring {
                 shares.entry(joined.members[of].member.to_string()).or_default().push(partition);
             }
         }
-        let ask = SyncGroup {
+        let request = SyncGroup {
             group: "g".into(),
             generation: joined.generation,
             member: joined.member.to_string(),
@@ -131,7 +131,7 @@ impl Ring {
             protocol: Some(joined.protocol.to_string()),
             assignments: shares.into_iter().map(|(member, share)| (member, share.into())).collect(),
         };
-        State::Syncing(self.node.sync(ask), joined.generation)
+        State::Syncing(self.node.sync(request), joined.generation)
     }
 
     /// A partition has one reader in a generation, and a member has one assignment.
@@ -163,7 +163,7 @@ impl Ring {
                 return State::Out;
             }
             3..=5 => {
-                let ask = CommitOffsets {
+                let request = CommitOffsets {
                     group: "g".into(),
                     generation,
                     member: client.id,
@@ -171,7 +171,7 @@ impl Ring {
                     is_native: false,
                     offsets: Vec::new(),
                 };
-                if self.node.coordinator.check_commit(now, &ask, true).is_ok() {
+                if self.node.coordinator.check_commit(now, &request, true).is_ok() {
                     let newest = self.told.last_key_value().map_or(0, |(newest, _)| *newest);
                     assert!(generation >= newest, "{generation} committed though {newest} reads");
                 }

@@ -95,8 +95,8 @@ fn a_member_that_has_nothing_in_common_with_the_group_is_refused() {
         JoinGroup { protocols: vec![], ..consumer("") },
         JoinGroup { protocol_type: String::new(), ..consumer("") },
     ];
-    for ask in nothing {
-        let call = node.join(ask);
+    for request in nothing {
+        let call = node.join(request);
         assert_eq!(node.refused_join(call), Code::InconsistentProtocol);
     }
     node.form(1);
@@ -104,8 +104,8 @@ fn a_member_that_has_nothing_in_common_with_the_group_is_refused() {
         JoinGroup { protocols: protocols(&["sticky"]), ..consumer("") },
         JoinGroup { protocol_type: "connect".into(), ..consumer("") },
     ];
-    for ask in others {
-        let call = node.join(ask);
+    for request in others {
+        let call = node.join(request);
         assert_eq!(node.refused_join(call), Code::InconsistentProtocol);
         assert_eq!(node.status(), GroupStatus::Stable);
     }
@@ -237,8 +237,8 @@ fn a_sync_of_another_generation_protocol_or_member_is_refused() {
         (SyncGroup { protocol: Some("sticky".into()), ..right() }, Code::InconsistentProtocol),
         (SyncGroup { protocol_type: Some("connect".into()), ..right() }, Code::InconsistentProtocol),
     ];
-    for (ask, code) in wrong {
-        let call = node.sync(ask);
+    for (request, code) in wrong {
+        let call = node.sync(request);
         assert_eq!(node.synced(call), Err(code));
     }
 }

@@ -4,7 +4,7 @@
 use crate::core::agenda::Agenda;
 use crate::core::calls::{CallId, OnLoss, Route, expired, is_passing};
 use crate::core::chance::Backoff;
-use crate::core::link::Place;
+use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::producer::flushes::Flushes;
 use crate::core::producer::line::{Finished, Identity, Line};
@@ -48,7 +48,7 @@ struct Homed {
     topic_id: TopicId,
     partition: PartitionNumber,
     /// Where its batches in flight are. Never on two shards at once: their order would be anybody's guess.
-    place: Place,
+    place: Endpoint,
 }
 
 /// A producer without a machine.
@@ -59,7 +59,7 @@ pub struct ProducerEngine {
     lines: BTreeMap<RaftGroupId, Homed>,
     agenda: Agenda<RaftGroupId>,
     /// Batches in flight on each shard's connection, in order.
-    flights: BTreeMap<Place, VecDeque<(u32, RaftGroupId)>>,
+    flights: BTreeMap<Endpoint, VecDeque<(u32, RaftGroupId)>>,
     waiting: VecDeque<Waiting>,
     stickies: BTreeMap<Arc<str>, Sticky>,
     identity: Option<Identity>,
@@ -161,7 +161,7 @@ impl ProducerEngine {
         let chance = self.session.chance().next();
         let topic = match self.session.routes().topic(record.topic) {
             Lookup::Known(topic) => topic,
-            Lookup::Asked => return Err(Obstacle::NotYet),
+            Lookup::Pending => return Err(Obstacle::NotYet),
             Lookup::Absent => return Err(Obstacle::Never(no_topic(record.topic))),
         };
         let count = NonZeroU32::new(topic.partitions.len() as u32)
@@ -177,7 +177,7 @@ impl ProducerEngine {
         };
         let Some(raft_group) = topic.raft_group(number) else {
             // It may have got more partitions, or be another topic of that name: the next try knows.
-            self.session.routes().distrust();
+            self.session.routes().invalidate();
             return Err(Obstacle::Never(no_partition(record.topic, number, count)));
         };
         if !self.lines.contains_key(&raft_group) {
@@ -186,7 +186,7 @@ impl ProducerEngine {
             let line = Line::new(&self.settings, backoff, self.identity).map_err(Obstacle::Never)?;
             self.lines.insert(
                 raft_group,
-                Homed { line, topic, topic_id, partition: number, place: Place::asked(ShardId(0)) },
+                Homed { line, topic, topic_id, partition: number, place: Endpoint::bootstrap(ShardId(0)) },
             );
         }
         Ok(raft_group)
@@ -210,11 +210,11 @@ impl ProducerEngine {
             Notice::Refused(error) => self.refuse_waiting(&error),
             Notice::Routes => self.check_homes(now),
             Notice::Appended { place, correlation, result } => self.appended(place, correlation, result, now),
-            Notice::Answered { call, result } if self.identity_call == Some(call) => {
+            Notice::CallCompleted { call, result } if self.identity_call == Some(call) => {
                 self.identified(result, now)
             }
             // A producer asks and subscribes to nothing else.
-            Notice::Answered { .. }
+            Notice::CallCompleted { .. }
             | Notice::Reply { .. }
             | Notice::Push { .. }
             | Notice::Skip { .. }
@@ -222,7 +222,7 @@ impl ProducerEngine {
         }
     }
 
-    fn lost(&mut self, place: Place, now: Moment) {
+    fn lost(&mut self, place: Endpoint, now: Moment) {
         let flights = self.flights.remove(&place).unwrap_or_default();
         let raft_groups: BTreeSet<RaftGroupId> =
             flights.into_iter().map(|(_, raft_group)| raft_group).collect();
@@ -260,7 +260,7 @@ impl ProducerEngine {
     /// has still taken is known to the new one, or is not in the log.
     fn follow_leaders(&mut self) {
         for (raft_group, homed) in &mut self.lines {
-            if self.session.routes().place(*raft_group).is_some_and(|place| place != homed.place) {
+            if self.session.routes().endpoint(*raft_group).is_some_and(|place| place != homed.place) {
                 if self.settings.idempotence {
                     homed.line.lost();
                 }
@@ -279,7 +279,7 @@ impl ProducerEngine {
         finished.into_iter().for_each(|one| self.finish(&homed.topic, homed.partition, one));
     }
 
-    fn appended(&mut self, place: Place, correlation: u32, result: Result<ProduceReply>, now: Moment) {
+    fn appended(&mut self, place: Endpoint, correlation: u32, result: Result<ProduceReply>, now: Moment) {
         let flight = self.flights.get_mut(&place).and_then(VecDeque::pop_front);
         let (sent, raft_group) = flight.expect("an answer is to a batch that was sent");
         assert_eq!(sent, correlation, "answers come in the order of the requests");
@@ -292,7 +292,7 @@ impl ProducerEngine {
             self.finish(&topic, partition, finished);
         }
         if misrouted {
-            self.session.routes().distrust();
+            self.session.routes().invalidate();
         }
         self.agenda.schedule(raft_group, now);
     }
@@ -336,7 +336,7 @@ impl ProducerEngine {
         let timeout = self.session.settings().delivery_timeout;
         while let Some(first) = self.waiting.pop_front() {
             if first.since.plus(timeout) <= now {
-                let why = self.session.timeout_cause(Place::asked(ShardId(0)));
+                let why = self.session.timeout_cause(Endpoint::bootstrap(ShardId(0)));
                 let error = expired("the record found no room or no route in time; it is not appended", why);
                 self.refuse(first.tag, error);
                 continue;
@@ -386,7 +386,7 @@ impl ProducerEngine {
 
     fn expire(&mut self, raft_group: RaftGroupId, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
-        let place = self.session.routes().place(raft_group).unwrap_or(Place::asked(ShardId(0)));
+        let place = self.session.routes().endpoint(raft_group).unwrap_or(Endpoint::bootstrap(ShardId(0)));
         let why = self.session.timeout_cause(place);
         let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
         let mut late = Vec::new();
@@ -411,8 +411,8 @@ impl ProducerEngine {
         let offered = homed.line.offer(now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         let Some((place, batch)) = offered else { return false };
-        let Some(leader) = self.session.routes().place(raft_group) else {
-            self.session.routes().distrust();
+        let Some(leader) = self.session.routes().endpoint(raft_group) else {
+            self.session.routes().invalidate();
             return false;
         };
         if homed.place != leader && homed.line.in_flight() > 0 {

@@ -9,7 +9,7 @@ mod placing;
 use crate::core::agenda::Agenda;
 use crate::core::calls::{CallId, is_passing};
 use crate::core::chance::Backoff;
-use crate::core::link::Place;
+use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::session::{Engine, Notice, Session};
 use crate::core::subscriber::open;
@@ -52,7 +52,7 @@ pub struct SubscriberEngine {
     handles: BTreeMap<u32, PartId>,
     last_handle: u32,
     /// Subscribe requests without an answer.
-    asked: BTreeMap<(Place, u32), u32>,
+    asked: BTreeMap<(Endpoint, u32), u32>,
     offset_calls: BTreeMap<CallId, PartId>,
     /// Requests for a log start, with the handle of the subscription that they are for.
     log_start_calls: BTreeMap<CallId, u32>,
@@ -201,9 +201,9 @@ impl SubscriberEngine {
     fn connection_error(&mut self) -> Option<Error> {
         let cut_off = |part: &&Part| !matches!(part.phase, Phase::Live { .. } | Phase::Ended);
         for part in self.parts.iter().filter(cut_off) {
-            let leader = part.home.and_then(|(_, raft_group)| self.session.routes().place(raft_group));
+            let leader = part.home.and_then(|(_, raft_group)| self.session.routes().endpoint(raft_group));
             // Shard 0 tells where everything is.
-            for place in [Some(Place::asked(ShardId(0))), leader].into_iter().flatten() {
+            for place in [Some(Endpoint::bootstrap(ShardId(0))), leader].into_iter().flatten() {
                 if let Some(error) = self.session.trouble_at(place) {
                     return Some(error.clone());
                 }
@@ -221,7 +221,7 @@ impl SubscriberEngine {
     /// Tells the node that this connection reads under a name.
     fn announce(&mut self, now: Moment) {
         if let (Some(name), None, None) = (&self.settings.name, &self.member, self.announced)
-            && let Some(connection) = self.session.link(Place::asked(ShardId(0)), now)
+            && let Some(connection) = self.session.link(Endpoint::bootstrap(ShardId(0)), now)
             && connection.check_has(FrameKind::Readers).is_ok()
         {
             self.announced =
@@ -342,7 +342,7 @@ impl SubscriberEngine {
                 self.check_homes(now);
             }
             Notice::Reply { place, correlation, body }
-                if place == Place::asked(ShardId(0)) && self.announced == Some(correlation) =>
+                if place == Endpoint::bootstrap(ShardId(0)) && self.announced == Some(correlation) =>
             {
                 self.take_readers(&body)
             }
@@ -354,7 +354,7 @@ impl SubscriberEngine {
                     self.refused(id, error, now);
                 }
             }
-            Notice::Answered { call, result } => self.answered(call, result, now),
+            Notice::CallCompleted { call, result } => self.answered(call, result, now),
             // A subscriber sends no batches.
             Notice::Appended { .. } => {}
         }
@@ -364,8 +364,8 @@ impl SubscriberEngine {
         (0..self.parts.len()).for_each(|id| self.agenda.schedule(id, now));
     }
 
-    fn lost(&mut self, lost: Place, now: Moment) {
-        self.announced.take_if(|_| lost == Place::asked(ShardId(0)));
+    fn lost(&mut self, lost: Endpoint, now: Moment) {
+        self.announced.take_if(|_| lost == Endpoint::bootstrap(ShardId(0)));
         self.asked.retain(|(asked, _), _| *asked != lost);
         for part in &mut self.parts {
             if let Phase::Live { place, handle } = part.phase
@@ -398,13 +398,13 @@ impl SubscriberEngine {
     fn follow_leader(&mut self, id: PartId, now: Moment) {
         let part = &self.parts[id];
         let (Phase::Live { place, .. }, Some((_, raft_group))) = (part.phase, part.home) else { return };
-        if self.session.routes().place(raft_group).is_some_and(|leader| leader != place) {
+        if self.session.routes().endpoint(raft_group).is_some_and(|leader| leader != place) {
             self.unsubscribe(id, now);
             self.parts[id].phase = Phase::Ready;
         }
     }
 
-    fn subscribed(&mut self, place: Place, correlation: u32, body: &Bytes, now: Moment) {
+    fn subscribed(&mut self, place: Endpoint, correlation: u32, body: &Bytes, now: Moment) {
         let Some(handle) = self.asked.remove(&(place, correlation)) else { return };
         let Some(&id) = self.handles.get(&handle) else { return };
         match decode_reply::<SubscribeRequest>(body) {
@@ -428,7 +428,7 @@ impl SubscriberEngine {
         }
         if is_passing(&error) || error.code == Code::UnknownTopic {
             if error.kind() != Kind::Retry {
-                self.session.routes().distrust();
+                self.session.routes().invalidate();
             }
             return self.try_later(id, now);
         }

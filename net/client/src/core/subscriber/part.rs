@@ -3,7 +3,7 @@
 
 use crate::core::calls::CallId;
 use crate::core::chance::Backoff;
-use crate::core::link::Place;
+use crate::core::link::Endpoint;
 use crate::core::moment::Moment;
 use crate::core::subscriber::settings::Target;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(crate) enum Phase {
     /// It knows what it wants and has no subscription.
     Ready,
     /// It has a subscription, or has asked for one.
-    Live { place: Place, handle: u32 },
+    Live { place: Endpoint, handle: u32 },
     /// It has ended with an error; a seek begins anew.
     Ended,
 }

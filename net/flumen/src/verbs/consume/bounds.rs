@@ -3,8 +3,8 @@
 use super::wanted;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
-use crate::verbs::ask::Ask;
 use crate::verbs::committer::Offsets;
+use crate::verbs::node_client::NodeClient;
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};
@@ -28,12 +28,12 @@ pub(super) struct Bounds {
 impl Bounds {
     pub(super) fn add(
         &mut self,
-        ask: &mut Ask,
+        node_client: &mut NodeClient,
         topic: &TopicMetadata,
         args: &ConsumeArgs,
         committed: &Offsets,
     ) -> Result<()> {
-        let states = ask.describe(&topic.partitions)?;
+        let states = node_client.describe(&topic.partitions)?;
         for (number, partition) in wanted(topic, args) {
             let wrong =
                 |code, what: &str| Error::new(code, format!("partition {number} of {} {what}", topic.name));
@@ -55,7 +55,7 @@ impl Bounds {
                     &format!("ends at offset {end}, before {from}: read from the start or the end"),
                 ));
             }
-            let end = args.until.map_or(Ok(end), |until| ask.resolve(partition, until))?.min(end);
+            let end = args.until.map_or(Ok(end), |until| node_client.resolve(partition, until))?.min(end);
             // An empty partition is skipped, unless a committed offset has to pass the deleted records.
             if state.log_start < end || committed.get(&partition.group).is_some_and(|offset| *offset < end) {
                 self.ends.insert(partition.group, end);

@@ -5,7 +5,7 @@
 //! partition ignores if it has the batch already.
 
 use crate::print::{self, Form, units};
-use crate::verbs::ask::{Ask, connect_for, now, settings};
+use crate::verbs::node_client::{NodeClient, connect_for, now, settings};
 use bytes::Bytes;
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
@@ -56,7 +56,7 @@ struct Job {
 }
 
 struct Redrive {
-    ask: Ask,
+    node_client: NodeClient,
     queue: TopicMetadata,
     /// The name under which transfers are committed.
     subscription: String,
@@ -72,16 +72,16 @@ struct Redrive {
 
 /// Runs the subcommand.
 pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
-    let mut ask = Ask::connect(servers)?;
-    let queue = ask.topic(name)?;
+    let mut node_client = NodeClient::connect(servers)?;
+    let queue = node_client.topic(name)?;
     if !super::is_queue(&queue) {
         return Err(Error::new(
             Code::InvalidRequest,
             format!("{name} is not a queue, so it has no dead letters"),
         ));
     }
-    let records = match ask.topic(&format!("{DEAD_LETTERS_BEFORE}{name}")) {
-        Ok(dead_letters) => Redrive::new(ask, queue, &dead_letters)?.move_all(&dead_letters)?,
+    let records = match node_client.topic(&format!("{DEAD_LETTERS_BEFORE}{name}")) {
+        Ok(dead_letters) => Redrive::new(node_client, queue, &dead_letters)?.move_all(&dead_letters)?,
         Err(error) if error.code == Code::UnknownTopic => 0,
         Err(error) => return Err(error),
     };
@@ -91,10 +91,14 @@ pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
 }
 
 impl Redrive {
-    fn new(mut ask: Ask, queue: TopicMetadata, dead_letters: &TopicMetadata) -> Result<Redrive> {
+    fn new(
+        mut node_client: NodeClient,
+        queue: TopicMetadata,
+        dead_letters: &TopicMetadata,
+    ) -> Result<Redrive> {
         let subscription = format!("flumen-redrive.{}", dead_letters.id.0.simple());
         let lock = retrying(|| {
-            let mut lock = connect_for(FrameKind::Readers, ask.server(), &settings())?;
+            let mut lock = connect_for(FrameKind::Readers, node_client.server(), &settings())?;
             if lock.call(&ReadersRequest { subscription: subscription.clone(), is_reader: true })?.readers > 0
             {
                 let message = format!("another redrive of {} is running: wait for it to end", queue.name);
@@ -102,10 +106,10 @@ impl Redrive {
             }
             Ok(lock)
         })?;
-        let producer = ask.node(&InitProducerRequest {})?.producer_id;
+        let producer = node_client.call(&InitProducerRequest {})?.producer_id;
         let (connections, sequences) = Default::default();
         Ok(Redrive {
-            ask,
+            node_client,
             queue,
             subscription,
             lock,
@@ -119,24 +123,24 @@ impl Redrive {
 
     fn move_all(mut self, dead_letters: &TopicMetadata) -> Result<u64> {
         let fetch = FetchPositionsRequest { subscription: self.subscription.clone() };
-        let unfinished = match self.ask.node(&fetch) {
+        let unfinished = match self.node_client.call(&fetch) {
             Err(error) if error.code == Code::UnknownSubscription => Vec::new(),
             reply => reply?.positions,
         };
         for source in &dead_letters.partitions {
             // Jobs that fail again during this run stay dead letters.
-            let end = self.ask.offset(source, OffsetOf::Latest)?.unwrap_or_default();
+            let end = self.node_client.offset(source, OffsetOf::Latest)?.unwrap_or_default();
             if let Some(stored) = unfinished.iter().find(|stored| stored.group == source.group)
                 && let Ok(transfer) = serde_json::from_str(&stored.metadata)
             {
                 self.resume(source, stored.offset, transfer)?;
             }
-            let mut start = self.ask.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+            let mut start = self.node_client.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
             while let Some(next) = self.move_batch(source, start, end)? {
                 start = next;
             }
         }
-        match self.ask.node(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
+        match self.node_client.call(&DeleteSubscriptionRequest { subscription: self.subscription.clone() }) {
             Err(error) if error.code != Code::UnknownSubscription => Err(error),
             _ => Ok(self.records),
         }
@@ -144,7 +148,7 @@ impl Redrive {
 
     /// Finishes the transfer of an interrupted run.
     fn resume(&mut self, source: &PartitionMetadata, start: Offset, transfer: Transfer) -> Result<()> {
-        let log_start = self.ask.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
+        let log_start = self.node_client.offset(source, OffsetOf::Earliest)?.unwrap_or_default();
         let jobs = self.read(source, log_start.max(start), Offset(transfer.end), usize::MAX)?;
         // A queue that was recreated has none of these jobs.
         let target = self.queue.partitions.iter().find(|partition| partition.group.0 == transfer.target);
@@ -181,7 +185,8 @@ impl Redrive {
         self.lock.call(&PingRequest {})?;
         let metadata = serde_json::to_string(&transfer).expect("numbers can be serialized");
         let positions = vec![Position { group: source.group, offset: start, leader_epoch: 0, metadata }];
-        self.ask.node(&CommitPositionsRequest { subscription: self.subscription.clone(), positions })?;
+        self.node_client
+            .call(&CommitPositionsRequest { subscription: self.subscription.clone(), positions })?;
         self.append(&target, &jobs, transfer)?;
         self.delete(source, &jobs, transfer).map(|()| Some(end))
     }
@@ -256,8 +261,10 @@ impl Redrive {
     }
 
     fn delete(&mut self, source: &PartitionMetadata, jobs: &[Job], transfer: Transfer) -> Result<()> {
-        self.ask
-            .shard(source.shard, &TrimRequest { group: source.group, before_offset: Offset(transfer.end) })?;
+        self.node_client.call_shard(
+            source.shard,
+            &TrimRequest { group: source.group, before_offset: Offset(transfer.end) },
+        )?;
         self.records += jobs.len() as u64;
         Ok(())
     }
@@ -272,7 +279,7 @@ impl Redrive {
         Ok(match self.connections.entry(shard) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
-                none.insert(RawConnection::connect_with(self.ask.server(), Some(shard), &settings())?)
+                none.insert(RawConnection::connect_with(self.node_client.server(), Some(shard), &settings())?)
             }
         })
     }

@@ -6,8 +6,8 @@ use crate::cli::queue::WorkerArgs;
 use crate::exit::Exit;
 use crate::print::{self, Form};
 use crate::start::stop_on_signals;
-use crate::verbs::ask::{Ask, settings};
 use crate::verbs::format::Format;
+use crate::verbs::node_client::{NodeClient, settings};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ const REJECT_EXIT_CODE: i32 = 100;
 /// Runs the verb.
 pub(crate) fn run(args: &WorkerArgs, servers: &Servers, form: Form) -> Result<Exit> {
     let stop = stop_on_signals()?;
-    let topic = Ask::connect(servers)?.topic(&args.name)?;
+    let topic = NodeClient::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
         let message =
             format!("{0} is no queue: read it with `flumen consume {0}`, or set queue=true", args.name);

@@ -41,7 +41,7 @@ impl<B: IoBackend> Connection<B> {
         &self,
         group: Option<&str>,
     ) -> Result<Vec<(String, ConsumerSettings)>> {
-        match self.router().ask_groups(ListGroupSettings { group: group.map(str::to_owned) }).await {
+        match self.router().call_coordinator(ListGroupSettings { group: group.map(str::to_owned) }).await {
             // A coordinator of an older release has none.
             Err(error) if error.code == Code::Unsupported => Ok(Vec::new()),
             listed => listed,
@@ -80,9 +80,9 @@ impl<B: IoBackend> Connection<B> {
         let (view, features) = (self.view(), Feature::GroupSettings as u64);
         if view.is_cluster() && view.features() & features == 0 {
             self.router()
-                .ask_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
+                .call_controller(ChangeMetadata(Box::new(Command::FinalizeFeatures { features })))
                 .await?;
         }
-        self.router().ask_groups(AlterGroupSettings { group: name.to_owned(), updates }).await
+        self.router().call_coordinator(AlterGroupSettings { group: name.to_owned(), updates }).await
     }
 }

@@ -51,7 +51,7 @@ impl<B: IoBackend> Connection<B> {
     /// The groups that exist, and those that only have settings.
     async fn configurable_groups(&self) -> Result<BTreeSet<String>> {
         let existing =
-            self.router().ask_groups(ListGroups).await?.into_iter().map(|group| group.group.into());
+            self.router().call_coordinator(ListGroups).await?.into_iter().map(|group| group.group.into());
         Ok(existing.chain(self.consumer_settings(None).await?.into_iter().map(|(group, _)| group)).collect())
     }
 }

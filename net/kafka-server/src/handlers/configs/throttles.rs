@@ -29,7 +29,7 @@ pub(super) fn settings(node: &Node) -> impl Iterator<Item = Shown> {
 }
 
 impl<B: IoBackend> Connection<B> {
-    pub(super) async fn alter_broker(&self, asked: Alteration) -> Result<()> {
+    pub(super) async fn alter_broker(&self, requested: Alteration) -> Result<()> {
         let read_only = || {
             Error::new(
                 Code::InvalidRequest,
@@ -38,9 +38,9 @@ impl<B: IoBackend> Connection<B> {
         };
         self.router().catch_up(self.shard()).await;
         let view = self.view();
-        let node = asked.name.parse().ok().and_then(|id| view.node(NodeId(id))).ok_or_else(read_only)?;
-        let mut rates = if asked.replace { [0; 2] } else { node.throttles };
-        for (key, change) in &asked.changes {
+        let node = requested.name.parse().ok().and_then(|id| view.node(NodeId(id))).ok_or_else(read_only)?;
+        let mut rates = if requested.replace { [0; 2] } else { node.throttles };
+        for (key, change) in &requested.changes {
             let wrong = || {
                 Error::new(Code::InvalidSetting, format!("{key} is a number of bytes a second, from 1 on"))
             };
@@ -54,12 +54,11 @@ impl<B: IoBackend> Connection<B> {
                 _ => return Err(read_only()),
             }
         }
-        for (_, side) in RATES
-            .into_iter()
-            .filter(|(_, side)| !asked.rehearse && rates[*side as usize] != node.throttles[*side as usize])
-        {
+        for (_, side) in RATES.into_iter().filter(|(_, side)| {
+            !requested.rehearse && rates[*side as usize] != node.throttles[*side as usize]
+        }) {
             let throttle = Reshape::Throttle(node.id, side, rates[side as usize]);
-            self.router().ask_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
+            self.router().call_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
         }
         self.router().catch_up(self.shard()).await;
         Ok(())

@@ -14,7 +14,7 @@ fn commit(node: &mut Node, epoch: i32, member: &str, topic: TopicId, numbers: &[
         leader_epoch: -1,
         metadata: "".into(),
     };
-    let ask = CommitOffsets {
+    let request = CommitOffsets {
         group: "g".into(),
         generation: epoch,
         member: member.into(),
@@ -22,7 +22,7 @@ fn commit(node: &mut Node, epoch: i32, member: &str, topic: TopicId, numbers: &[
         is_native: false,
         offsets: numbers.iter().map(entry).collect(),
     };
-    node.coordinator.check_commit(node.now, &ask, true).map_err(|error| error.code)
+    node.coordinator.check_commit(node.now, &request, true).map_err(|error| error.code)
 }
 
 #[test]

@@ -43,8 +43,8 @@ fn what_no_member_may_ask_is_refused() {
         (lives("a", 1), Code::UnknownMember),
         (lives("a", -1), Code::UnknownMember),
     ];
-    for (ask, code) in wrong {
-        assert_eq!(node.refused(ask.clone()), code, "{ask:?}");
+    for (request, code) in wrong {
+        assert_eq!(node.refused(request.clone()), code, "{request:?}");
     }
     assert!(!node.coordinator.has("g"), "nothing is left of it");
     node.step(joins("a"));

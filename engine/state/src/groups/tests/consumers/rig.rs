@@ -94,25 +94,25 @@ pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
 
 impl Node {
     /// Targets of large groups come some milliseconds apart.
-    fn answer(&mut self, ask: ConsumerHeartbeat) -> Result<Heard, Error> {
-        let call = self.beat(ask);
+    fn answer(&mut self, request: ConsumerHeartbeat) -> Result<Heard, Error> {
+        let call = self.beat(request);
         while !self.heard.contains_key(&call) {
             self.pass(1);
         }
         self.heard[&call].clone()
     }
 
-    pub(super) fn told(&mut self, ask: ConsumerHeartbeat) -> Heard {
-        self.answer(ask).expect("it is not refused")
+    pub(super) fn told(&mut self, request: ConsumerHeartbeat) -> Heard {
+        self.answer(request).expect("it is not refused")
     }
 
-    pub(super) fn refused(&mut self, ask: ConsumerHeartbeat) -> Code {
-        self.answer(ask).expect_err("it must be refused").code
+    pub(super) fn refused(&mut self, request: ConsumerHeartbeat) -> Code {
+        self.answer(request).expect_err("it must be refused").code
     }
 
     /// A member's epoch and its partitions of the first topic it has, when it is told.
-    pub(super) fn step(&mut self, ask: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
-        let heard = self.told(ask);
+    pub(super) fn step(&mut self, request: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
+        let heard = self.told(request);
         (heard.epoch, heard.assigned.map(numbers))
     }
 

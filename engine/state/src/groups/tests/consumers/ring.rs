@@ -135,7 +135,7 @@ impl Ring {
             2 => (vec!["orders".into(), "mail".into()], ""),
             _ => (vec![], ".*[rm].*"),
         };
-        let ask = ConsumerHeartbeat {
+        let request = ConsumerHeartbeat {
             instance: client.instance.clone(),
             rebalance_timeout_ms: tells_all.then_some(20_000),
             topics: tells_all.then_some(topics),
@@ -144,7 +144,7 @@ impl Ring {
             owned: (tells_all || client.says_owned).then(|| together(&client.reads)),
             ..lives(&client.id, client.epoch)
         };
-        self.clients[number].waits = Some(self.node.beat(ask));
+        self.clients[number].waits = Some(self.node.beat(request));
     }
 
     fn leave(&mut self, number: usize, chance: u8) {
@@ -181,7 +181,7 @@ impl Ring {
             leader_epoch: -1,
             metadata: "".into(),
         };
-        let ask = CommitOffsets {
+        let request = CommitOffsets {
             group: "g".into(),
             generation: client.epoch,
             member: client.id.clone(),
@@ -189,7 +189,7 @@ impl Ring {
             is_native: false,
             offsets: client.reads.iter().map(entry).collect(),
         };
-        if client.epoch > 0 && self.node.coordinator.check_commit(self.node.now, &ask, true).is_ok() {
+        if client.epoch > 0 && self.node.coordinator.check_commit(self.node.now, &request, true).is_ok() {
             let others = self.clients.iter().filter(|other| other.id != client.id);
             let members = self.members();
             for other in others.filter(|other| members.contains(&*other.id)) {

@@ -5,8 +5,8 @@ use crate::groups::tests::node::*;
 use crate::groups::*;
 use flumen_model::Code;
 
-fn named(instance: &str, ask: ConsumerHeartbeat) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { instance: Some(instance.into()), ..ask }
+fn named(instance: &str, request: ConsumerHeartbeat) -> ConsumerHeartbeat {
+    ConsumerHeartbeat { instance: Some(instance.into()), ..request }
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl SubscriberEngine {
         }
         if now >= *self.refresh_at.get_or_insert(now.plus(REFRESH_INTERVAL)) {
             self.refresh_at = Some(now.plus(REFRESH_INTERVAL));
-            self.session.routes().distrust();
+            self.session.routes().invalidate();
             (0..self.parts.len()).for_each(|id| self.poll_log_start(id, now));
         }
     }

@@ -21,7 +21,7 @@ impl SubscriberEngine {
                     self.whole_topics.insert(name.clone(), WholeTopic::new(topic));
                     topic.partitions.len()
                 }
-                Lookup::Asked => {
+                Lookup::Pending => {
                     self.pending_topics.push(name);
                     continue;
                 }
@@ -52,10 +52,10 @@ impl SubscriberEngine {
     fn route(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
         let missing = match self.session.routes().topic(&part.topic) {
-            Lookup::Asked => return,
+            Lookup::Pending => return,
             // The coordinator knows of a new topic, or of new partitions, before these routes do.
             found if self.member.as_ref().is_some_and(|member| !member.is_routed(&found, part.number)) => {
-                self.session.routes().distrust();
+                self.session.routes().invalidate();
                 return self.try_later(id, now);
             }
             Lookup::Absent => no_topic(&part.topic),
@@ -128,8 +128,8 @@ impl SubscriberEngine {
     fn subscribe(&mut self, id: PartId, now: Moment) {
         let part = &mut self.parts[id];
         let (_, raft_group) = part.home.expect("a routed part has a home");
-        let Some(place) = self.session.routes().place(raft_group) else {
-            return self.session.routes().distrust();
+        let Some(place) = self.session.routes().endpoint(raft_group) else {
+            return self.session.routes().invalidate();
         };
         let Some(connection) = self.session.link(place, now) else { return };
         self.last_handle = self.last_handle.wrapping_add(1);
@@ -176,7 +176,7 @@ impl SubscriberEngine {
             Err(error) if is_passing(&error) => return self.try_later(id, now),
             // The leader of an added partition may not know it yet. The refreshed metadata shows whether the topic was deleted.
             Err(error) if error.code == Code::UnknownTopic => {
-                self.session.routes().distrust();
+                self.session.routes().invalidate();
                 return self.try_later(id, now);
             }
             Err(error) => return self.end(id, error, now),

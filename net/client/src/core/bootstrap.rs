@@ -8,30 +8,30 @@ use std::time::Duration;
 
 /// The addresses where a client may ask.
 #[derive(Debug, Default)]
-pub(crate) struct Asked {
+pub(crate) struct BootstrapNodes {
     all: Vec<Arc<str>>,
     /// So many of them were given; the others are what the cluster has told.
-    given: usize,
+    configured: usize,
     at: usize,
     /// Since when the present one answers.
-    answers_since: Option<Moment>,
+    responsive_since: Option<Moment>,
     /// Nodes that failed, one after the other, since one answered for a while.
     failed: usize,
     /// Of those the last ones that can never be talked with.
-    hopeless: usize,
+    fatal: usize,
 }
 
-impl Asked {
+impl BootstrapNodes {
     pub(crate) fn set(&mut self, addresses: &[String]) {
         self.all = addresses.iter().map(|address| address.as_str().into()).collect();
-        self.given = self.all.len();
+        self.configured = self.all.len();
     }
 
     /// The cluster has told where its nodes listen: they are tried behind those that were given.
-    pub(crate) fn learn<'a>(&mut self, told: impl Iterator<Item = &'a Arc<str>>) {
+    pub(crate) fn learn<'a>(&mut self, advertised: impl Iterator<Item = &'a Arc<str>>) {
         let now = self.address();
-        self.all.truncate(self.given);
-        for address in told.filter(|_| self.given > 0) {
+        self.all.truncate(self.configured);
+        for address in advertised.filter(|_| self.configured > 0) {
             if !self.all.contains(address) {
                 self.all.push(address.clone());
             }
@@ -45,8 +45,8 @@ impl Asked {
     }
 
     /// Whether the cluster has told its address, and no person.
-    pub(crate) fn is_told(&self) -> bool {
-        self.given > 0 && self.at >= self.given
+    pub(crate) fn is_discovered(&self) -> bool {
+        self.configured > 0 && self.at >= self.configured
     }
 
     /// Whether there is another one to ask.
@@ -55,26 +55,26 @@ impl Asked {
     }
 
     /// It has answered.
-    pub(crate) fn answers(&mut self, now: Moment) {
-        self.answers_since.get_or_insert(now);
-        self.hopeless = 0;
+    pub(crate) fn mark_responsive(&mut self, now: Moment) {
+        self.responsive_since.get_or_insert(now);
+        self.fatal = 0;
     }
 
     /// It does not answer, or not any more: the next one is asked. True when that may be done at once, since it did not fail
     /// just now.
-    pub(crate) fn go_on(&mut self, error: &Error, now: Moment, a_while: Duration) -> bool {
-        if self.answers_since.take().is_some_and(|since| since.until(now) >= a_while) {
+    pub(crate) fn advance(&mut self, error: &Error, now: Moment, stable_after: Duration) -> bool {
+        if self.responsive_since.take().is_some_and(|since| since.until(now) >= stable_after) {
             self.failed = 0;
         }
         self.failed += 1;
-        self.hopeless = if error.kind() == Kind::Invalid { self.hopeless + 1 } else { 0 };
+        self.fatal = if error.kind() == Kind::Invalid { self.fatal + 1 } else { 0 };
         self.at = (self.at + 1) % self.all.len().max(1);
         self.failed < self.all.len()
     }
 
     /// Whether trying again does not help, wherever.
-    pub(crate) fn is_hopeless(&self) -> bool {
-        self.hopeless >= self.all.len().max(1)
+    pub(crate) fn are_all_fatal(&self) -> bool {
+        self.fatal >= self.all.len().max(1)
     }
 
     /// What went wrong, for a person: with all of them when it was not only one.
@@ -96,53 +96,55 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn asked() -> Asked {
-        let mut asked = Asked::default();
-        asked.set(&["a".to_owned(), "b".to_owned(), "c".to_owned()]);
-        asked
+    fn bootstrap() -> BootstrapNodes {
+        let mut bootstrap = BootstrapNodes::default();
+        bootstrap.set(&["a".to_owned(), "b".to_owned(), "c".to_owned()]);
+        bootstrap
     }
 
     #[test]
     fn each_is_tried_at_once_and_then_there_is_a_pause() {
-        let (mut asked, gone) = (asked(), Error::new(Code::Closed, "gone"));
+        let (mut bootstrap, gone) = (bootstrap(), Error::new(Code::Closed, "gone"));
         let now = Moment::default();
-        let tries: Vec<bool> = (0..5).map(|_| asked.go_on(&gone, now, SECOND)).collect();
+        let tries: Vec<bool> = (0..5).map(|_| bootstrap.advance(&gone, now, SECOND)).collect();
         assert_eq!(tries, [true, true, false, false, false]);
-        assert!(asked.explain(gone.clone()).message.contains("none of a, b, c answers"));
+        assert!(bootstrap.explain(gone.clone()).message.contains("none of a, b, c answers"));
         // One that only says hello and goes is no better.
-        asked.answers(now);
-        assert!(!asked.go_on(&gone, now.plus(SECOND / 2), SECOND));
-        asked.answers(now);
-        assert!(asked.go_on(&gone, now.plus(SECOND), SECOND), "the others may be there by now");
-        assert_eq!(asked.explain(gone.clone()), gone);
+        bootstrap.mark_responsive(now);
+        assert!(!bootstrap.advance(&gone, now.plus(SECOND / 2), SECOND));
+        bootstrap.mark_responsive(now);
+        assert!(bootstrap.advance(&gone, now.plus(SECOND), SECOND), "the others may be there by now");
+        assert_eq!(bootstrap.explain(gone.clone()), gone);
     }
 
     #[test]
     fn what_the_cluster_tells_of_its_nodes_is_tried_behind_what_was_given() {
-        let (mut asked, now) = (Asked::default(), Moment::default());
-        asked.set(&["a".to_owned()]);
-        let told: [Arc<str>; 3] = ["x".into(), "a".into(), "y".into()];
-        asked.learn(told.iter());
+        let (mut bootstrap, now) = (BootstrapNodes::default(), Moment::default());
+        bootstrap.set(&["a".to_owned()]);
+        let advertised: [Arc<str>; 3] = ["x".into(), "a".into(), "y".into()];
+        bootstrap.learn(advertised.iter());
         let gone = Error::new(Code::Closed, "gone");
-        let next = |asked: &mut Asked| (asked.go_on(&gone, now, SECOND), asked.address()).1.unwrap();
-        assert_eq!([next(&mut asked), next(&mut asked)].map(|one| one.to_string()), ["x", "y"]);
-        asked.learn(told[2..].iter());
-        assert_eq!(asked.address().as_deref(), Some("y"), "it is not left without need");
+        let next = |bootstrap: &mut BootstrapNodes| {
+            (bootstrap.advance(&gone, now, SECOND), bootstrap.address()).1.unwrap()
+        };
+        assert_eq!([next(&mut bootstrap), next(&mut bootstrap)].map(|one| one.to_string()), ["x", "y"]);
+        bootstrap.learn(advertised[2..].iter());
+        assert_eq!(bootstrap.address().as_deref(), Some("y"), "it is not left without need");
     }
 
     #[test]
     fn only_when_nobody_can_be_talked_with_it_is_hopeless() {
-        let (mut asked, now) = (asked(), Moment::default());
+        let (mut bootstrap, now) = (bootstrap(), Moment::default());
         let nonsense = Error::new(Code::InvalidRequest, "no node");
         for _ in 0..2 {
-            asked.go_on(&nonsense, now, SECOND);
+            bootstrap.advance(&nonsense, now, SECOND);
         }
-        asked.go_on(&Error::new(Code::Closed, "away"), now, SECOND);
+        bootstrap.advance(&Error::new(Code::Closed, "away"), now, SECOND);
         for _ in 0..2 {
-            asked.go_on(&nonsense, now, SECOND);
+            bootstrap.advance(&nonsense, now, SECOND);
         }
-        assert!(!asked.is_hopeless());
-        asked.go_on(&nonsense, now, SECOND);
-        assert!(asked.is_hopeless());
+        assert!(!bootstrap.are_all_fatal());
+        bootstrap.advance(&nonsense, now, SECOND);
+        assert!(bootstrap.are_all_fatal());
     }
 }

@@ -1,7 +1,7 @@
 //! Runs one engine of the client core over simulated streams. The engine outlives a run of the machine, as a client
 //! outlives its node: what it had in flight is lost with its sockets, and it goes on by its own rules.
 
-use super::{NATIVE, moment, no_nonsense};
+use super::{NATIVE, assert_no_protocol_violation, moment};
 use bytes::{Buf, Bytes, BytesMut};
 use flumen_client::core::session::{Engine, SocketId};
 use flumen_io::local::{Notify, select2, timeout};
@@ -146,7 +146,9 @@ impl<E: Engine> Driver<E> {
                 wire.end();
             }
             let session = kept.engine.session();
-            (0..SHARDS_MAX).filter_map(|shard| session.trouble(ShardId(shard))).for_each(no_nonsense);
+            (0..SHARDS_MAX)
+                .filter_map(|shard| session.trouble(ShardId(shard)))
+                .for_each(assert_no_protocol_violation);
         }
         while let Some((socket, _)) = kept.engine.session().next_connect(now) {
             kept.sockets.insert(socket);

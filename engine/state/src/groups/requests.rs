@@ -433,15 +433,15 @@ pub struct ConsumerDescription {
 }
 
 /// A question with an answer of its own.
-pub trait Question: Into<Ask> {
+pub trait GroupRequest: Into<Ask> {
     /// What a question that was not refused brings.
-    type Answer;
+    type Response;
 
     /// The answer of this question.
     ///
     /// # Panics
     /// When it is the answer of another one.
-    fn take(answer: Answer) -> Self::Answer;
+    fn from_response(answer: Answer) -> Self::Response;
 }
 
 macro_rules! questions {
@@ -461,10 +461,10 @@ macro_rules! questions {
                 }
             }
 
-            impl Question for $question {
-                type Answer = $answer;
+            impl GroupRequest for $question {
+                type Response = $answer;
 
-                fn take(answer: Answer) -> $answer {
+                fn from_response(answer: Answer) -> $answer {
                     match answer {
                         Answer::$question(answer) => answer,
                         other => unreachable!("a question got the answer of another one: {other:?}"),

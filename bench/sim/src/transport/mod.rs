@@ -1,13 +1,13 @@
 //! The shipped client cores on the simulated machine: what the tokio and blocking faces are on a real one. Moves bytes,
 //! keeps time, opens and closes sockets when the core says so; knows no protocol and retries nothing by itself.
 
-mod asker;
 mod driver;
 mod kafka;
+mod native;
 
-pub use asker::{Answer, Asker};
 pub use driver::{Driver, Held, Kept};
-pub use kafka::{Dialect, KAFKA, KafkaAsker};
+pub use kafka::{Dialect, KAFKA, KafkaClient};
+pub use native::{NativeClient, Response};
 
 use flumen_client::core::moment::Moment;
 use flumen_io::IoBackend;
@@ -24,6 +24,6 @@ pub(crate) fn moment(backend: &MemBackend) -> Moment {
 }
 
 /// The network loses bytes and changes none: nonsense from a server is a bug of the server's.
-pub(crate) fn no_nonsense(error: &Error) {
+pub(crate) fn assert_no_protocol_violation(error: &Error) {
     assert!(!error.message.contains("does not keep to the protocol"), "{error}");
 }

@@ -37,7 +37,7 @@ pub(crate) fn now() -> UnixMillis {
 }
 
 /// Asks one node for what only the newest protocol has.
-pub(crate) fn newest<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
+pub(crate) fn call_once<R: Request>(server: &str, request: &R, settings: &Settings) -> Result<R::Reply> {
     connect_for(R::KIND, server, settings)?.call(request)
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn connect_for(kind: FrameKind, server: &str, settings: &Settings) ->
     Ok(connection)
 }
 
-fn patiently<R: Request>(connection: &mut RawConnection, request: &R) -> Result<R::Reply> {
+fn call_with_retries<R: Request>(connection: &mut RawConnection, request: &R) -> Result<R::Reply> {
     let (began, mut is_noted) = (Instant::now(), false);
     loop {
         match connection.call(request) {
@@ -69,29 +69,29 @@ fn patiently<R: Request>(connection: &mut RawConnection, request: &R) -> Result<
 }
 
 /// Questions to one node.
-pub(crate) struct Ask {
+pub(crate) struct NodeClient {
     /// The one that has answered.
     server: String,
     hello: HelloReply,
     connections: BTreeMap<ShardId, RawConnection>,
-    newest: Option<RawConnection>,
+    latest_protocol: Option<RawConnection>,
 }
 
-impl Ask {
+impl NodeClient {
     /// Connects to the first node that answers. `Closed` when none does.
-    pub(crate) fn connect(servers: &Servers) -> Result<Ask> {
+    pub(crate) fn connect(servers: &Servers) -> Result<NodeClient> {
         let (server, first) = RawConnection::connect_first(servers, &settings())?;
-        Ok(Ask {
+        Ok(NodeClient {
             server: server.to_owned(),
             hello: first.hello().clone(),
             connections: BTreeMap::from([(ShardId(0), first)]),
-            newest: None,
+            latest_protocol: None,
         })
     }
 
     /// Asks shard 0 in the newest protocol. None of a node that does not speak it.
-    pub(crate) fn if_newest<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
-        let connection = match &mut self.newest {
+    pub(crate) fn call_if_supported<R: Request>(&mut self, request: &R) -> Result<Option<R::Reply>> {
+        let connection = match &mut self.latest_protocol {
             Some(connection) => connection,
             none => none.insert(RawConnection::connect_following_with(
                 &self.server[..],
@@ -99,7 +99,9 @@ impl Ask {
                 &settings(),
             )?),
         };
-        (connection.hello().version >= VERSION_ORDERS).then(|| patiently(connection, request)).transpose()
+        (connection.hello().version >= VERSION_ORDERS)
+            .then(|| call_with_retries(connection, request))
+            .transpose()
     }
 
     /// Where it answers.
@@ -113,24 +115,24 @@ impl Ask {
     }
 
     /// Asks a shard.
-    pub(crate) fn shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
+    pub(crate) fn call_shard<R: Request>(&mut self, shard: ShardId, request: &R) -> Result<R::Reply> {
         let connection = match self.connections.entry(shard) {
             Entry::Occupied(have) => have.into_mut(),
             Entry::Vacant(none) => {
                 none.insert(RawConnection::connect_with(&self.server[..], Some(shard), &settings())?)
             }
         };
-        patiently(connection, request)
+        call_with_retries(connection, request)
     }
 
     /// Asks shard 0, which answers what is not of one partition.
-    pub(crate) fn node<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
-        self.shard(ShardId(0), request)
+    pub(crate) fn call<R: Request>(&mut self, request: &R) -> Result<R::Reply> {
+        self.call_shard(ShardId(0), request)
     }
 
     /// All topics of users, by name.
     pub(crate) fn topics(&mut self) -> Result<Vec<TopicMetadata>> {
-        let mut topics = self.node(&MetadataRequest { topics: Vec::new() })?.topics;
+        let mut topics = self.call(&MetadataRequest { topics: Vec::new() })?.topics;
         topics.retain(|topic| !topic.internal);
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
@@ -138,7 +140,7 @@ impl Ask {
 
     /// One topic. `UnknownTopic` names the nearest that there is.
     pub(crate) fn topic(&mut self, name: &str) -> Result<TopicMetadata> {
-        let found = self.node(&MetadataRequest { topics: vec![name.to_owned()] })?.topics;
+        let found = self.call(&MetadataRequest { topics: vec![name.to_owned()] })?.topics;
         match found.into_iter().find(|topic| topic.name == name) {
             Some(topic) => Ok(topic),
             None => Err(self.unknown(name)),
@@ -203,7 +205,7 @@ impl Ask {
         let mut all = BTreeMap::new();
         for (shard, raft_groups) in raft_groups {
             for raft_groups in raft_groups.chunks(DESCRIBE_AT_ONCE) {
-                let reply = self.shard(shard, &DescribeRequest { groups: raft_groups.to_vec() })?;
+                let reply = self.call_shard(shard, &DescribeRequest { groups: raft_groups.to_vec() })?;
                 all.extend(reply.groups.into_iter().map(|group| (group.group, group)));
             }
         }
@@ -212,7 +214,7 @@ impl Ask {
 
     /// One of the offsets of a partition; none when no record is that late.
     pub(crate) fn offset(&mut self, partition: &PartitionMetadata, of: OffsetOf) -> Result<Option<Offset>> {
-        Ok(self.shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })?.offset)
+        Ok(self.call_shard(partition.shard, &ListOffsetsRequest { group: partition.group, of })?.offset)
     }
 
     /// Where a position of the command line is in a partition.

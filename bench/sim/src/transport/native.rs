@@ -14,27 +14,27 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How long a question may take before its connection is given up.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The wait between two tries of [`Asker::insist`].
-const TRY_AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// What came of a question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer<T> {
+pub enum Response<T> {
     /// The node's answer.
-    Got(T),
+    Ok(T),
     /// The node's refusal: it has not done it.
     Refused(Error),
     /// The connection was lost, or never there: the node may have done it or not.
     Lost,
 }
 
-impl<T> Answer<T> {
+impl<T> Response<T> {
     /// The answer, when there is one.
-    pub fn got(self) -> Option<T> {
+    pub fn ok(self) -> Option<T> {
         match self {
-            Answer::Got(reply) => Some(reply),
-            Answer::Refused(_) | Answer::Lost => None,
+            Response::Ok(reply) => Some(reply),
+            Response::Refused(_) | Response::Lost => None,
         }
     }
 }
@@ -48,7 +48,7 @@ struct Link {
 struct Broken;
 
 /// Somebody who asks.
-pub struct Asker {
+pub struct NativeClient {
     backend: MemBackend,
     name: String,
     links: BTreeMap<ShardId, Link>,
@@ -56,23 +56,23 @@ pub struct Asker {
     node: Option<SocketAddr>,
 }
 
-impl Asker {
+impl NativeClient {
     /// Somebody who has not asked yet.
-    pub fn new(backend: &MemBackend, name: &str) -> Asker {
-        Asker { backend: backend.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
+    pub fn new(backend: &MemBackend, name: &str) -> NativeClient {
+        NativeClient { backend: backend.clone(), name: name.to_string(), links: BTreeMap::new(), node: None }
     }
 
     /// Somebody who asks one node of a cluster.
-    pub fn at(backend: &MemBackend, name: &str, node: SocketAddr) -> Asker {
-        Asker { node: Some(node), ..Asker::new(backend, name) }
+    pub fn at(backend: &MemBackend, name: &str, node: SocketAddr) -> NativeClient {
+        NativeClient { node: Some(node), ..NativeClient::new(backend, name) }
     }
 
     /// Asks once.
-    pub async fn ask<R: Request>(&mut self, shard: ShardId, request: &R) -> Answer<R::Reply> {
+    pub async fn request<R: Request>(&mut self, shard: ShardId, request: &R) -> Response<R::Reply> {
         let send = |connection: &mut Connection| connection.send(request);
         match self.exchange(shard, send).await {
-            Ok(Event::Reply { body, .. }) => answer(decode_reply::<R>(&body)),
-            _ => Answer::Lost,
+            Ok(Event::Reply { body, .. }) => response(decode_reply::<R>(&body)),
+            _ => Response::Lost,
         }
     }
 
@@ -82,33 +82,33 @@ impl Asker {
         shard: ShardId,
         raft_group: RaftGroupId,
         batch: Bytes,
-    ) -> Answer<ProduceReply> {
+    ) -> Response<ProduceReply> {
         let send = |connection: &mut Connection| Ok(connection.send_batch(raft_group, Acks::Quorum, batch));
         match self.exchange(shard, send).await {
-            Ok(Event::Appended { result, .. }) => answer(result),
-            _ => Answer::Lost,
+            Ok(Event::Appended { result, .. }) => response(result),
+            _ => Response::Lost,
         }
     }
 
     /// Asks what may be asked twice until there is an answer, or a refusal that no time will change.
-    pub async fn insist<R: Request>(
+    pub async fn request_with_retry<R: Request>(
         &mut self,
         shard: ShardId,
         request: &R,
         within: Duration,
-    ) -> Answer<R::Reply> {
+    ) -> Response<R::Reply> {
         let until = moment(&self.backend).plus(within);
         loop {
-            let answer = self.ask(shard, request).await;
-            let passing = match &answer {
-                Answer::Got(_) => false,
-                Answer::Refused(error) => matches!(error.kind(), Kind::Retry | Kind::Closed),
-                Answer::Lost => true,
+            let response = self.request(shard, request).await;
+            let is_transient = match &response {
+                Response::Ok(_) => false,
+                Response::Refused(error) => matches!(error.kind(), Kind::Retry | Kind::Closed),
+                Response::Lost => true,
             };
-            if !passing || moment(&self.backend) >= until {
-                return answer;
+            if !is_transient || moment(&self.backend) >= until {
+                return response;
             }
-            self.backend.sleep(TRY_AGAIN_AFTER).await;
+            self.backend.sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -121,10 +121,10 @@ impl Asker {
         // A question that is given up leaves nothing behind that could be taken for the next one's answer.
         let mut link = match self.links.remove(&shard) {
             Some(link) => link,
-            None => timeout(&backend, ANSWER_WITHIN, self.open(shard)).await.map_err(|_| Broken)??,
+            None => timeout(&backend, REQUEST_TIMEOUT, self.open(shard)).await.map_err(|_| Broken)??,
         };
         send(&mut link.connection).map_err(|_| Broken)?;
-        let event = timeout(&backend, ANSWER_WITHIN, link.event()).await.map_err(|_| Broken)??;
+        let event = timeout(&backend, REQUEST_TIMEOUT, link.event()).await.map_err(|_| Broken)??;
         self.links.insert(shard, link);
         Ok(event)
     }
@@ -154,7 +154,7 @@ impl Link {
             self.stream.write(slices).await.0.map_err(|_| Broken)?;
         }
         loop {
-            if let Some(event) = self.connection.next_event().map_err(nonsense_or_broken)? {
+            if let Some(event) = self.connection.next_event().map_err(assert_valid_then_broken)? {
                 return Ok(event);
             }
             let (read, buf) = self.stream.read(BytesMut::with_capacity(64 * 1024)).await;
@@ -176,14 +176,14 @@ impl Link {
     }
 }
 
-fn nonsense_or_broken(error: Error) -> Broken {
-    super::no_nonsense(&error);
+fn assert_valid_then_broken(error: Error) -> Broken {
+    super::assert_no_protocol_violation(&error);
     Broken
 }
 
-fn answer<T>(result: flumen_model::Result<T>) -> Answer<T> {
+fn response<T>(result: flumen_model::Result<T>) -> Response<T> {
     match result {
-        Ok(reply) => Answer::Got(reply),
-        Err(error) => Answer::Refused(error),
+        Ok(reply) => Response::Ok(reply),
+        Err(error) => Response::Refused(error),
     }
 }
