@@ -144,7 +144,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
     pub(crate) fn answering(&self) -> Vec<(NodeId, bool)> {
         let driver = self.driver.borrow();
         let Some(driver) = driver.as_ref() else { return Vec::new() };
-        let answering: Vec<_> = driver.answering().collect();
+        let answering: Vec<_> = driver.responsive().collect();
         let mut nodes = BTreeMap::new();
         for id in driver.conf().members() {
             // A lost replica may still be a member beside the one that takes its place.

@@ -265,7 +265,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Answers a request with frames, or an error.
-    pub(crate) fn answer(&self, slot: u64, reply: Result<Vec<Bytes>>) {
+    pub(crate) fn respond(&self, slot: u64, reply: Result<Vec<Bytes>>) {
         match reply {
             Ok(frames) => self.out(|out| out.keep(slot, crate::outgoing::Reply::Frames(frames))),
             Err(error) => self.refuse(slot, &error),

@@ -57,14 +57,14 @@ impl<B: IoBackend> Connection<B> {
         &self,
         raft_group: RaftGroupId,
         request: R,
-    ) -> Result<R::Answer> {
+    ) -> Result<R::Response> {
         let here = (self.shard.node(), self.shard.id());
         let (node, shard) = self.elsewhere(raft_group).unwrap_or(Ok(here))?;
         self.router.call_node(node, shard, request).await
     }
 
     /// Has the controller change the metadata, and waits until this shard knows it.
-    pub(crate) async fn change<R: Request>(&self, change: R) -> Result<R::Answer> {
+    pub(crate) async fn change<R: Request>(&self, change: R) -> Result<R::Response> {
         self.shard.control_or_refuse()?;
         let response = self.router.call_controller(change).await?;
         self.router.catch_up(&self.shard).await;

@@ -57,18 +57,18 @@ impl<B: IoBackend> Connection<B> {
             }
         };
         let slot = self.promise(kind, correlation, raft_group_of(&request));
-        match self.answer_now(correlation, &request) {
-            Some(answer) => self.answer(slot, answer),
+        match self.handle_immediate(correlation, &request) {
+            Some(response) => self.respond(slot, response),
             None => {
                 let charge = self.memory_charge(&request, body.len());
                 self.running_bytes.set(self.running_bytes.get() + charge);
                 let this = self.clone();
                 drop(self.shard.backend().spawn(async move {
-                    let answer = this.answer_later(slot, correlation, request).await;
+                    let response = this.handle_deferred(slot, correlation, request).await;
                     this.running_bytes.set(this.running_bytes.get() - charge);
                     this.drained.notify_all();
                     if !this.is_closed() {
-                        this.answer(slot, answer);
+                        this.respond(slot, response);
                     }
                 }));
             }
@@ -97,7 +97,11 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The answer to what needs no wait.
-    fn answer_now(self: &Rc<Self>, correlation: u32, request: &AnyRequest) -> Option<Result<Vec<Bytes>>> {
+    fn handle_immediate(
+        self: &Rc<Self>,
+        correlation: u32,
+        request: &AnyRequest,
+    ) -> Option<Result<Vec<Bytes>>> {
         Some(match request {
             AnyRequest::Hello(_) => Err(unexpected(FrameKind::Hello)),
             AnyRequest::Ping(_) => Ok(reply::<PingRequest>(correlation, &Empty)),
@@ -121,7 +125,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// The answer to what waits for a commit, a disk or a record.
-    async fn answer_later(
+    async fn handle_deferred(
         self: &Rc<Self>,
         slot: u64,
         correlation: u32,
@@ -145,12 +149,12 @@ impl<B: IoBackend> Connection<B> {
                 self.read_in_turn(slot, bytes_max, acquire).await
             }
             // Boxed, so that the thousands of reads that may wait for their turn are small.
-            other => Box::pin(self.answer_other(slot, correlation, other)).await,
+            other => Box::pin(self.handle_without_records(slot, correlation, other)).await,
         }
     }
 
     /// The answer to a request that waits and returns no records.
-    async fn answer_other(
+    async fn handle_without_records(
         self: &Rc<Self>,
         slot: u64,
         correlation: u32,
@@ -209,12 +213,12 @@ impl<B: IoBackend> Connection<B> {
                 Ok(reply::<DeleteSubscriptionRequest>(correlation, &Empty))
             }
 
-            other => Box::pin(self.answer_first(slot, correlation, other)).await,
+            other => Box::pin(self.handle_on_shard_zero(slot, correlation, other)).await,
         }
     }
 
     /// Rare requests that only shard 0 answers.
-    async fn answer_first(
+    async fn handle_on_shard_zero(
         self: &Rc<Self>,
         slot: u64,
         correlation: u32,
@@ -267,7 +271,7 @@ impl<B: IoBackend> Connection<B> {
         let replicas = take_replication_factor(&mut settings)?;
         let partitions = match partitions {
             0 if self.version >= VERSION_ORDERS => self.shard.limits().default_partitions,
-            asked => asked,
+            requested => requested,
         };
         let create = CreateTopic { name: name.clone(), partitions, replicas, settings, rehearse: false };
         self.change(create).await?;
@@ -336,7 +340,7 @@ impl<B: IoBackend> Connection<B> {
         }
         for ((node, shard), raft_groups) in by_place {
             match self.router.call_node(node, shard, Describe(raft_groups.clone())).await {
-                Ok(answers) => described.extend(raft_groups.into_iter().zip(answers)),
+                Ok(responses) => described.extend(raft_groups.into_iter().zip(responses)),
                 Err(error) => described
                     .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
             }
@@ -376,27 +380,27 @@ impl<B: IoBackend> Connection<B> {
             let fetched = self.fetch_from(place?, (request.group, request.offset), bytes, wait).await;
             let gone = || Err(Error::new(Code::Closed, "the client is gone"));
             let fetched = fetched.unwrap_or_else(gone)?;
-            let batches = carried(fetched.records)?;
+            let batches = fit_to_frame(fetched.records)?;
             let head = FetchReplyHead::new(fetched.high_watermark, fetched.log_start);
             return Ok(fetch_reply(correlation, head, batches));
         }
         let partition = self.shard.partition(request.group)?;
         let backend = self.shard.backend();
         let until = backend.now().plus(wait);
-        let waker = Rc::new(Moved(Notify::new()));
+        let waker = Rc::new(AppendWaker(Notify::new()));
         let watch = partition.watch(waker.clone(), 0);
         let result = loop {
             let moved = waker.0.notified();
             let read = self.shard.read(&partition, request.offset, bytes_max).await;
-            let batches = match read.and_then(carried) {
+            let batches = match read.and_then(fit_to_frame) {
                 Ok(batches) => batches,
                 Err(error) => break Err(error),
             };
             let bytes: usize = batches.iter().map(Bytes::len).sum();
             let left = until.since(backend.now());
             let enough = bytes >= (request.bytes_min as usize).min(bytes_max);
-            let news = select2(moved, self.ended.notified());
-            if enough || left.is_zero() || self.is_closed() || timeout(backend, left, news).await.is_err() {
+            let wakeup = select2(moved, self.ended.notified());
+            if enough || left.is_zero() || self.is_closed() || timeout(backend, left, wakeup).await.is_err() {
                 break Ok(batches);
             }
         };
@@ -432,7 +436,7 @@ fn raft_group_of(request: &AnyRequest) -> Option<RaftGroupId> {
 }
 
 /// The runs of batches that a reply carries.
-fn carried(mut runs: Vec<Bytes>) -> Result<Vec<Bytes>> {
+fn fit_to_frame(mut runs: Vec<Bytes>) -> Result<Vec<Bytes>> {
     runs.truncate(frame::carried(&runs)?);
     Ok(runs)
 }
@@ -443,9 +447,9 @@ fn fetch_reply(correlation: u32, head: FetchReplyHead, batches: Vec<Bytes>) -> V
     std::iter::once(out.freeze()).chain(batches).collect()
 }
 
-struct Moved(Notify);
+struct AppendWaker(Notify);
 
-impl flumen_engine::Watcher for Moved {
+impl flumen_engine::Watcher for AppendWaker {
     fn moved(&self, _: u64) {
         self.0.notify_all();
     }

@@ -16,8 +16,8 @@ use crate::ready::Write;
 use crate::state::{Point, Restored};
 use crate::tally::Tally;
 use crate::view::View;
-use members::Answers;
 pub use members::Candidacy;
+use members::Responses;
 use quiesce::Quiescence;
 use raft::{RawNode, StateRole};
 
@@ -111,7 +111,7 @@ pub struct Driver {
     candidacy: Candidacy,
     /// Snapshots under way: to whom, and since when.
     snapshots: Vec<(ReplicaId, u64)>,
-    answers: Answers,
+    responses: Responses,
     quiesce: Option<Quiescence>,
     tally: Tally,
 }
@@ -152,7 +152,7 @@ impl Driver {
             wants_campaign: false,
             candidacy: Candidacy::default(),
             snapshots: Vec::new(),
-            answers: Answers::default(),
+            responses: Responses::default(),
             quiesce: None,
             tally: Tally::default(),
         }

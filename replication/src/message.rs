@@ -80,7 +80,7 @@ impl Message {
     }
 
     /// Its sender has heard the receiver a moment ago.
-    pub(crate) fn is_answer(&self) -> bool {
+    pub(crate) fn is_response(&self) -> bool {
         matches!(
             self.kind(),
             MessageType::MsgAppendResponse

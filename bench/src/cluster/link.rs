@@ -2,7 +2,7 @@
 //! nothing and decides nothing.
 
 use bytes::BytesMut;
-use flumen_kafka::client::{Decodable, Encodable, next_answer, read_answer, request};
+use flumen_kafka::client::{Decodable, Encodable, next_response, read_response, request};
 use flumen_kafka::{Api, Header};
 use std::io;
 use std::net::SocketAddr;
@@ -51,8 +51,8 @@ impl Link {
     /// The answer to the oldest question without one. Whoever stops waiting may ask for it again.
     pub(super) async fn receive<A: Decodable>(&mut self, header: Header) -> io::Result<A> {
         loop {
-            if let Some(answer) = next_answer(&mut self.received) {
-                let read = read_answer(header, answer);
+            if let Some(answer) = next_response(&mut self.received) {
+                let read = read_response(header, answer);
                 return read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message));
             }
             if self.stream.read_buf(&mut self.received).await? == 0 {

@@ -44,16 +44,16 @@ impl Ways {
         let (ways, state) = watch::channel(State::default());
         doors.iter().try_for_each(|(door, _)| door.set_nonblocking(true)).map_err(at)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
-        let carry_all = move || {
+        let run_proxies = move || {
             runtime.block_on(async {
                 for (node, (door, listens)) in doors.into_iter().enumerate() {
-                    tokio::spawn(answer(door, node, listens, state.clone()));
+                    tokio::spawn(accept_loop(door, node, listens, state.clone()));
                 }
                 let mut state = state;
                 while state.changed().await.is_ok() {}
             });
         };
-        thread::Builder::new().name("ways".into()).spawn(carry_all).map_err(at)?;
+        thread::Builder::new().name("ways".into()).spawn(run_proxies).map_err(at)?;
         Ok(Ways(ways))
     }
 
@@ -68,7 +68,7 @@ impl Ways {
     }
 }
 
-async fn answer(
+async fn accept_loop(
     door: std::net::TcpListener,
     node: usize,
     listens: SocketAddr,
@@ -81,7 +81,7 @@ async fn answer(
             accepted = door.accept() => {
                 // A caller that is gone already is no reason to end.
                 if let Ok((caller, _)) = accepted {
-                    tokio::spawn(carry(caller, (node, listens), ways.clone(), gone.clone()));
+                    tokio::spawn(proxy_connection(caller, (node, listens), ways.clone(), gone.clone()));
                 }
             }
             () = gone.notified() => {
@@ -105,7 +105,7 @@ async fn when_back(at: SocketAddr, listens: SocketAddr) -> TcpListener {
     }
 }
 
-async fn carry(
+async fn proxy_connection(
     mut caller: TcpStream,
     (to, listens): (usize, SocketAddr),
     mut ways: watch::Receiver<State>,
@@ -126,21 +126,21 @@ async fn carry(
     called.write_all(&greeting).await?;
     let ((caller_says, to_caller), (called_says, to_called)) = (caller.into_split(), called.into_split());
     tokio::select! {
-        ended = pass(caller_says, to_called, (from, to), ways.clone()) => ended,
-        ended = pass(called_says, to_caller, (to, from), ways) => ended,
+        ended = forward(caller_says, to_called, (from, to), ways.clone()) => ended,
+        ended = forward(called_says, to_caller, (to, from), ways) => ended,
     }
 }
 
 /// Passes on what one side says, until it hangs up.
-async fn pass(
-    mut says: OwnedReadHalf,
-    mut hears: OwnedWriteHalf,
+async fn forward(
+    mut source: OwnedReadHalf,
+    mut destination: OwnedWriteHalf,
     (from, to): (usize, usize),
     mut ways: watch::Receiver<State>,
 ) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
-        let bytes = says.read(&mut piece).await?;
+        let bytes = source.read(&mut piece).await?;
         if bytes == 0 {
             return Ok(());
         }
@@ -149,7 +149,7 @@ async fn pass(
         if let Some((_, late)) = late {
             sleep(late).await;
         }
-        hears.write_all(&piece[..bytes]).await?;
+        destination.write_all(&piece[..bytes]).await?;
     }
 }
 

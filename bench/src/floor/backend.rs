@@ -1,8 +1,8 @@
 //! The host floors (c) and (d): the same as the blocking floor, on the host that the node uses, with none of our
 //! engine; one in flight, or a window with its writes gathered. It must never name a host: the binary brings them.
 
-use super::backend_server::{BackendServer, Word};
-use super::client::{Pipe, ping};
+use super::backend_server::{BackendServer, ServerEvent};
+use super::client::{PipelinedClient, ping};
 use super::cross::relay;
 use super::stage::{Stage, on_cpu, warm_up};
 use super::{REQUEST_BYTES, WINDOW};
@@ -116,31 +116,31 @@ impl HostFloor {
 
     /// Starts the server on a thread of its own and connects to it.
     fn start(&self) -> Result<(Server, TcpStream)> {
-        let (words, heard) = mpsc::channel();
+        let (events, received) = mpsc::channel();
         let file = (self.shape != Shape::RoundTrip).then(|| self.stage.small().to_owned());
         let (cpus, dir) = (vec![self.stage.pins.server], self.stage.path().to_owned());
         let place = Place { cpus, spins: true, dir };
         let run = self.backend.run.clone();
-        let thread = thread::spawn(move || run(&place, BackendServer { file, words }));
-        let server = Server { backend: self.backend.name, thread, heard };
-        match server.heard.recv() {
-            Ok(Word::Listening(address)) => {
+        let thread = thread::spawn(move || run(&place, BackendServer { file, events }));
+        let server = Server { backend: self.backend.name, thread, received };
+        match server.received.recv() {
+            Ok(ServerEvent::Listening(address)) => {
                 let stream = TcpStream::connect(address).and_then(|s| s.set_nodelay(true).map(|()| s));
                 let stream = stream.map_err(|e| failed(format!("cannot connect to {address}"), e))?;
                 Ok((server, stream))
             }
-            Ok(Word::Ended(ended)) => Err(server.fault(ended.err())),
+            Ok(ServerEvent::Ended(ended)) => Err(server.fault(ended.err())),
             // The thread ended without a word: its machine did not start.
             Err(mpsc::RecvError) => Err(server.end().err().unwrap_or_else(silent)),
         }
     }
 
-    fn ask(&self, stream: TcpStream, length: Duration) -> Result<Sample> {
+    fn run_client(&self, stream: TcpStream, length: Duration) -> Result<Sample> {
         if self.shape != Shape::Pipelined {
             return ping(stream, length);
         }
         let load = Closed { window: WINDOW, warm_up: warm_up(length), length };
-        run_closed(&mut Pipe::new(stream)?, load)
+        run_closed(&mut PipelinedClient::new(stream)?, load)
     }
 }
 
@@ -158,7 +158,7 @@ impl Part for HostFloor {
         let this = &*self;
         let sample = this.stage.counted(&[], || {
             thread::scope(|scope| {
-                let client = on_cpu(scope, this.stage.pins.client, || this.ask(stream, length));
+                let client = on_cpu(scope, this.stage.pins.client, || this.run_client(stream, length));
                 client.join().expect("a panic of the client ends the run")
             })
         });
@@ -174,7 +174,7 @@ impl Part for HostFloor {
 struct Server {
     backend: &'static str,
     thread: thread::JoinHandle<io::Result<()>>,
-    heard: mpsc::Receiver<Word>,
+    received: mpsc::Receiver<ServerEvent>,
 }
 
 impl Server {
@@ -183,8 +183,8 @@ impl Server {
         let ended = self.thread.join().expect("a panic of the host ends the run");
         let backend = self.backend;
         ended.map_err(|e| failed(format!("the {backend} host did not start"), e))?;
-        match self.heard.try_iter().last() {
-            Some(Word::Ended(ended)) => {
+        match self.received.try_iter().last() {
+            Some(ServerEvent::Ended(ended)) => {
                 ended.map_err(|e| failed(format!("the server on the {backend} host failed"), e))
             }
             _ => Ok(()),

@@ -3,7 +3,7 @@
 //! host; it must never grow anything of an engine.
 
 use super::scratch::Ring;
-use super::{ANSWER_BYTES, REQUEST_BYTES};
+use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use bytes::{Buf as _, Bytes, BytesMut};
 use flumen_io::{Access, Buf, Durability, File, IoBackend, Listener, Read, Stream};
 use flumen_model::node::limits::{BLOCK_BYTES, WRITE_GROUP_BYTES_MAX};
@@ -20,11 +20,11 @@ const READ_BYTES: usize = 64 * 1024;
 /// Requests answered by one write at most: as many as one disk write holds.
 const REQUESTS_MAX: usize = WRITE_GROUP_BYTES_MAX / REQUEST_BYTES;
 
-static ANSWERS: [u8; REQUESTS_MAX * ANSWER_BYTES] = [0; REQUESTS_MAX * ANSWER_BYTES];
+static RESPONSES: [u8; REQUESTS_MAX * RESPONSE_BYTES] = [0; REQUESTS_MAX * RESPONSE_BYTES];
 
 /// What the server tells the thread that started it.
 #[derive(Debug)]
-pub(crate) enum Word {
+pub(crate) enum ServerEvent {
     /// It listens here.
     Listening(SocketAddr),
     /// It is done.
@@ -36,7 +36,7 @@ pub(crate) enum Word {
 pub struct BackendServer {
     /// The written file behind durable writes; `None` answers at once: the host's round trip.
     pub(crate) file: Option<PathBuf>,
-    pub(crate) words: mpsc::Sender<Word>,
+    pub(crate) events: mpsc::Sender<ServerEvent>,
 }
 
 impl BackendServer {
@@ -44,7 +44,7 @@ impl BackendServer {
     pub async fn main<B: IoBackend>(self, backend: B) {
         let ended = self.serve(&backend).await;
         // Nobody listens any more when the client failed first.
-        let _ = self.words.send(Word::Ended(ended));
+        let _ = self.events.send(ServerEvent::Ended(ended));
     }
 
     async fn serve<B: IoBackend>(&self, backend: &B) -> io::Result<()> {
@@ -53,7 +53,7 @@ impl BackendServer {
             None => None,
         };
         let listener = backend.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
-        let _ = self.words.send(Word::Listening(listener.local_addr()));
+        let _ = self.events.send(ServerEvent::Listening(listener.local_addr()));
         let stream = listener.accept().await?;
         listener.close();
         match disk {
@@ -126,9 +126,9 @@ async fn durable<B: IoBackend>(stream: &B::Stream, mut disk: Journal<B>) -> io::
     let mut open = true;
     loop {
         while open && pending.len() < REQUEST_BYTES {
-            let (outcome, mut came) = read.as_mut().await;
-            open = take(outcome, &mut came, &mut pending)?;
-            read.set(stream.read(came));
+            let (outcome, mut received) = read.as_mut().await;
+            open = append_received(outcome, &mut received, &mut pending)?;
+            read.set(stream.read(received));
         }
         if pending.len() < REQUEST_BYTES {
             return Ok(());
@@ -141,47 +141,51 @@ async fn durable<B: IoBackend>(stream: &B::Stream, mut disk: Journal<B>) -> io::
             }
             match first(write.as_mut(), read.as_mut()).await {
                 First::Written(written) => break written,
-                First::Read((outcome, mut came)) => {
-                    open = take(outcome, &mut came, &mut pending)?;
-                    read.set(stream.read(came));
+                First::Read((outcome, mut received)) => {
+                    open = append_received(outcome, &mut received, &mut pending)?;
+                    read.set(stream.read(received));
                 }
             }
         };
         outcome?;
         disk.keep(buffer);
-        answer(stream, requests).await?;
+        respond(stream, requests).await?;
     }
 }
 
 /// Serves without a disk.
 async fn echo(stream: &impl Stream) -> io::Result<()> {
     let mut pending = BytesMut::with_capacity(READ_BYTES);
-    let mut came = BytesMut::with_capacity(READ_BYTES);
+    let mut received = BytesMut::with_capacity(READ_BYTES);
     loop {
-        let (outcome, back) = stream.read(came).await;
-        came = back;
-        if !take(outcome, &mut came, &mut pending)? {
+        let (outcome, back) = stream.read(received).await;
+        received = back;
+        if !append_received(outcome, &mut received, &mut pending)? {
             return Ok(());
         }
         let requests = (pending.len() / REQUEST_BYTES).min(REQUESTS_MAX);
         pending.advance(requests * REQUEST_BYTES);
         if requests > 0 {
-            answer(stream, requests).await?;
+            respond(stream, requests).await?;
         }
     }
 }
 
 /// Moves what came behind what is pending. Says whether more may come.
-fn take(outcome: io::Result<Read>, came: &mut BytesMut, pending: &mut BytesMut) -> io::Result<bool> {
+fn append_received(
+    outcome: io::Result<Read>,
+    received: &mut BytesMut,
+    pending: &mut BytesMut,
+) -> io::Result<bool> {
     let more = outcome? != Read::End;
-    pending.extend_from_slice(came);
-    came.clear();
-    came.reserve(READ_BYTES);
+    pending.extend_from_slice(received);
+    received.clear();
+    received.reserve(READ_BYTES);
     Ok(more)
 }
 
-async fn answer(stream: &impl Stream, requests: usize) -> io::Result<()> {
-    stream.write(vec![Bytes::from_static(&ANSWERS[..requests * ANSWER_BYTES])]).await.0
+async fn respond(stream: &impl Stream, requests: usize) -> io::Result<()> {
+    stream.write(vec![Bytes::from_static(&RESPONSES[..requests * RESPONSE_BYTES])]).await.0
 }
 
 #[cfg(test)]

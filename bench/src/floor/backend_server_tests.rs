@@ -50,33 +50,33 @@ fn tags(world: &MemWorld) -> Vec<u64> {
 /// Sends `requests` cut into pieces and counts the answers.
 async fn client(
     backend: MemBackend,
-    words: mpsc::Receiver<Word>,
+    words: mpsc::Receiver<ServerEvent>,
     requests: u64,
     cuts: Vec<usize>,
-    answers: Arc<AtomicUsize>,
+    responses: Arc<AtomicUsize>,
 ) {
     let address = loop {
         match words.try_recv() {
-            Ok(Word::Listening(address)) => break address,
-            Ok(Word::Ended(ended)) => panic!("the server ended: {ended:?}"),
+            Ok(ServerEvent::Listening(address)) => break address,
+            Ok(ServerEvent::Ended(ended)) => panic!("the server ended: {ended:?}"),
             Err(_) => backend.sleep(Duration::from_micros(50)).await,
         }
     };
     let stream = backend.connect(address).await.unwrap();
     let mut rest = Bytes::from((1..=requests).flat_map(request).collect::<Vec<u8>>());
     let (mut answered, mut cuts) = (0, cuts.into_iter().cycle());
-    while answered < requests as usize * ANSWER_BYTES {
+    while answered < requests as usize * RESPONSE_BYTES {
         let piece = rest.split_to(cuts.next().unwrap().min(rest.len()));
         if !piece.is_empty() {
             stream.write(vec![piece]).await.0.unwrap();
         }
         // Of less than a whole request there comes no answer to wait for.
         let sent = requests as usize * REQUEST_BYTES - rest.len();
-        if sent / REQUEST_BYTES * ANSWER_BYTES > answered {
+        if sent / REQUEST_BYTES * RESPONSE_BYTES > answered {
             let (read, came) = stream.read(BytesMut::with_capacity(4096)).await;
             assert_ne!(read.unwrap(), Read::End, "an answer is owed");
             answered += came.len();
-            answers.store(answered / ANSWER_BYTES, Ordering::Relaxed);
+            responses.store(answered / RESPONSE_BYTES, Ordering::Relaxed);
         }
     }
     stream.shutdown(std::net::Shutdown::Write).unwrap();
@@ -87,12 +87,12 @@ async fn client(
 /// Serves one client on `machine`; returns how many answers it got.
 fn serve(machine: MemMachine, requests: u64, cuts: Vec<usize>) -> u64 {
     let (words, heard) = mpsc::channel();
-    let answers = Arc::new(AtomicUsize::new(0));
-    let counted = answers.clone();
-    let server = main_of(|backend| BackendServer { file: Some(FILE.into()), words }.main(backend));
+    let responses = Arc::new(AtomicUsize::new(0));
+    let counted = responses.clone();
+    let server = main_of(|backend| BackendServer { file: Some(FILE.into()), events: words }.main(backend));
     let client = main_of(move |backend| client(backend, heard, requests, cuts, counted));
     machine.run(vec![server, client]).unwrap();
-    answers.load(Ordering::Relaxed) as u64
+    responses.load(Ordering::Relaxed) as u64
 }
 
 proptest! {

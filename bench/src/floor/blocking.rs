@@ -5,7 +5,7 @@ use super::aligned::Aligned;
 use super::client::ping;
 use super::scratch::{Ring, open_durable};
 use super::stage::{Stage, both, loopback_pair};
-use super::{ANSWER_BYTES, REQUEST_BYTES};
+use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::fault::failed;
 use crate::measure::{Part, Sample, ServerUse};
 use crate::sys;
@@ -90,7 +90,7 @@ fn serve(
             other => other?,
         }
         work(&request)?;
-        stream.write_all(&[0; ANSWER_BYTES])?;
+        stream.write_all(&[0; RESPONSE_BYTES])?;
         acks += 1;
     }
     let cpu = sys::thread_cpu_time()?.saturating_sub(cpu);

@@ -2,7 +2,7 @@
 //! never do more for one floor than for another.
 
 use super::stage::warm_up;
-use super::{ANSWER_BYTES, REQUEST_BYTES};
+use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::drive::{Sending, Target};
 use crate::fault::failed;
 use crate::measure::Sample;
@@ -20,13 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// One request in flight for about `length`, with blocking calls.
 pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
     stream.set_read_timeout(Some(PATIENCE)).map_err(|e| failed("cannot set a socket's timeout", e))?;
-    let (request, mut answer) = ([7; REQUEST_BYTES], [0; ANSWER_BYTES]);
+    let (request, mut response) = ([7; REQUEST_BYTES], [0; RESPONSE_BYTES]);
     let mut sample = Sample::default();
     let start = Instant::now() + warm_up(length);
     let end = start + length;
     let mut sent = Instant::now();
     while sent < end {
-        let asked = stream.write_all(&request).and_then(|()| stream.read_exact(&mut answer));
+        let asked = stream.write_all(&request).and_then(|()| stream.read_exact(&mut response));
         asked.map_err(|e| failed("the server did not answer", e))?;
         let now = Instant::now();
         if sent >= start {
@@ -41,7 +41,7 @@ pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
 }
 
 /// A floor server as a target: requests are gathered and sent at the next poll, answers come in their order.
-pub struct Pipe {
+pub struct PipelinedClient {
     stream: TcpStream,
     out: Vec<u8>,
     sent: usize,
@@ -49,23 +49,23 @@ pub struct Pipe {
     oldest: u64,
     /// Requests taken.
     taken: u64,
-    answers: Box<[u8]>,
+    responses: Box<[u8]>,
     /// Bytes of an answer that came in part.
     partial: usize,
 }
 
-impl Pipe {
+impl PipelinedClient {
     /// Over a connected stream.
-    pub fn new(stream: TcpStream) -> Result<Pipe> {
+    pub fn new(stream: TcpStream) -> Result<PipelinedClient> {
         stream.set_nonblocking(true).map_err(|e| failed("cannot make a socket non-blocking", e))?;
-        let answers = vec![0; READ_BYTES].into_boxed_slice();
-        Ok(Pipe {
+        let responses = vec![0; READ_BYTES].into_boxed_slice();
+        Ok(PipelinedClient {
             stream,
             out: Vec::with_capacity(READ_BYTES),
             sent: 0,
             oldest: 0,
             taken: 0,
-            answers,
+            responses,
             partial: 0,
         })
     }
@@ -84,32 +84,32 @@ impl Pipe {
     }
 
     /// Reads what is there; says how many answers were completed.
-    fn take(&mut self) -> io::Result<u64> {
-        match self.stream.read(&mut self.answers) {
+    fn read_responses(&mut self) -> io::Result<u64> {
+        match self.stream.read(&mut self.responses) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(bytes) => {
                 let bytes = self.partial + bytes;
-                self.partial = bytes % ANSWER_BYTES;
-                Ok((bytes / ANSWER_BYTES) as u64)
+                self.partial = bytes % RESPONSE_BYTES;
+                Ok((bytes / RESPONSE_BYTES) as u64)
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(0),
             Err(e) => Err(e),
         }
     }
 
-    fn answered(&mut self, wait: Duration) -> io::Result<u64> {
+    fn wait_for_responses(&mut self, wait: Duration) -> io::Result<u64> {
         self.flush()?;
-        let answers = self.take()?;
-        if answers > 0 || wait.is_zero() {
-            return Ok(answers);
+        let responses = self.read_responses()?;
+        if responses > 0 || wait.is_zero() {
+            return Ok(responses);
         }
         sys::wait_ready(&self.stream, !self.out.is_empty(), wait)?;
         self.flush()?;
-        self.take()
+        self.read_responses()
     }
 }
 
-impl Target for Pipe {
+impl Target for PipelinedClient {
     fn send(&mut self, id: u64) -> Result<Sending> {
         if self.out.len() + REQUEST_BYTES > READ_BYTES {
             return Ok(Sending::Full);
@@ -121,12 +121,12 @@ impl Target for Pipe {
     }
 
     fn poll(&mut self, wait: Duration, done: &mut Vec<u64>) -> Result<()> {
-        let answers = self.answered(wait).map_err(|e| failed("the server did not answer", e))?;
-        if self.oldest + answers > self.taken {
+        let responses = self.wait_for_responses(wait).map_err(|e| failed("the server did not answer", e))?;
+        if self.oldest + responses > self.taken {
             return Err(Error::new(Code::Closed, "the server answered more than it was asked"));
         }
-        done.extend(self.oldest..self.oldest + answers);
-        self.oldest += answers;
+        done.extend(self.oldest..self.oldest + responses);
+        self.oldest += responses;
         Ok(())
     }
 
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn answers_cut_anywhere_are_counted_once() {
         let (mut server, client) = loopback_pair().unwrap();
-        let mut pipe = Pipe::new(client).unwrap();
+        let mut pipe = PipelinedClient::new(client).unwrap();
         let mut done = Vec::new();
         (0..3).for_each(|id| assert_eq!(pipe.send(id).unwrap(), Sending::Taken));
         pipe.poll(Duration::ZERO, &mut done).unwrap();
@@ -162,8 +162,8 @@ mod tests {
     #[test]
     fn a_server_that_closes_or_says_too_much_is_an_error() {
         let (mut server, client) = loopback_pair().unwrap();
-        let mut pipe = Pipe::new(client).unwrap();
-        server.write_all(&[0; ANSWER_BYTES]).unwrap();
+        let mut pipe = PipelinedClient::new(client).unwrap();
+        server.write_all(&[0; RESPONSE_BYTES]).unwrap();
         assert!(pipe.poll(Duration::from_secs(5), &mut Vec::new()).is_err());
         drop(server);
         assert_eq!(pipe.poll(Duration::from_secs(5), &mut Vec::new()).unwrap_err().code, Code::Closed);

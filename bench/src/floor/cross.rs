@@ -75,8 +75,8 @@ impl Part for CrossCore {
 pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<Histogram> {
     let (there, arriving) = machine.channel::<()>(CAPACITY);
     let (back, returning) = machine.channel::<()>(CAPACITY);
-    let (say, heard) = mpsc::channel();
-    let asks: Main<M::Backend> = Box::new(move |backend| {
+    let (result_sender, result_receiver) = mpsc::channel();
+    let sender_main: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
             let (there, returning) = join2(backend.sender(there), backend.receiver(returning)).await;
             let mut latencies = Histogram::new();
@@ -91,17 +91,17 @@ pub(super) fn relay<M: Machine>(mut machine: M, length: Duration) -> io::Result<
                 sent = now;
             }
             // Whoever asked waits for the machine's end.
-            let _ = say.send(latencies);
+            let _ = result_sender.send(latencies);
         })
     });
-    let answers: Main<M::Backend> = Box::new(move |backend| {
+    let echo_main: Main<M::Backend> = Box::new(move |backend| {
         Box::pin(async move {
             let (back, arriving) = join2(backend.sender(back), backend.receiver(arriving)).await;
             while arriving.recv().await.is_some() && back.send(()).await.is_ok() {}
         })
     });
-    machine.run(vec![asks, answers])?;
-    heard.recv().map_err(|_| io::Error::other("a core ended before it had told anything"))
+    machine.run(vec![sender_main, echo_main])?;
+    result_receiver.recv().map_err(|_| io::Error::other("a core ended before it had told anything"))
 }
 
 #[cfg(test)]

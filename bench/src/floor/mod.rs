@@ -20,7 +20,7 @@ pub use stage::{FileSizes, Pins, Stage};
 /// Payload of a request, as in every figure of the house.
 pub const REQUEST_BYTES: usize = 256;
 /// An answer: an offset, a correlation id and a little more.
-pub const ANSWER_BYTES: usize = 32;
+pub const RESPONSE_BYTES: usize = 32;
 /// Requests in flight of the pipelined floor.
 pub const WINDOW: u64 = 256;
 

@@ -4,7 +4,7 @@
 use super::blocking::serve_durably;
 use super::client::ping;
 use super::stage::{Stage, loopback_pair, on_cpu};
-use super::{ANSWER_BYTES, REQUEST_BYTES};
+use super::{REQUEST_BYTES, RESPONSE_BYTES};
 use crate::fault::failed;
 use crate::measure::{Part, Sample, ServerUse};
 use crate::sys;
@@ -103,10 +103,10 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
         }
         for (mut disk, owed) in disks.iter().zip(&mut owed) {
             disk.write_all(&request)?;
-            *owed += ANSWER_BYTES;
+            *owed += RESPONSE_BYTES;
         }
         hear(disks, &mut owed, MAJORITY)?;
-        client.write_all(&[0; ANSWER_BYTES])?;
+        client.write_all(&[0; RESPONSE_BYTES])?;
         acks += 1;
     }
     // Who closes a connection with something unread in it breaks it for the other side.
@@ -117,11 +117,11 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
 
 /// Waits until so many disks owe nothing.
 fn hear(disks: &[File; DISKS], owed: &mut [usize; DISKS], wanted: usize) -> io::Result<()> {
-    let mut answers = [0; 64 * ANSWER_BYTES];
+    let mut responses = [0; 64 * RESPONSE_BYTES];
     while owed.iter().filter(|owed| **owed == 0).count() < wanted {
         let ready = sys::wait_which(disks, LOOK_EVERY)?;
         for (at, _) in ready.iter().enumerate().filter(|(_, ready)| **ready) {
-            match (&disks[at]).read(&mut answers)? {
+            match (&disks[at]).read(&mut responses)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 bytes => owed[at] -= bytes,
             }
@@ -141,15 +141,15 @@ mod tests {
         let mut disks = pairs.each_ref().map(|(disk, _)| disk.try_clone().unwrap());
         let ends = pairs.map(|(_, leader)| File::from(OwnedFd::from(leader)));
         let leading = thread::spawn(move || lead(at_leader, &ends));
-        let mut answer = [0; ANSWER_BYTES];
+        let mut response = [0; RESPONSE_BYTES];
         let mut answers_within = |time| {
             client.set_read_timeout(Some(time)).unwrap();
-            (&client).read_exact(&mut answer).is_ok()
+            (&client).read_exact(&mut response).is_ok()
         };
         let (moment, long) = (Duration::from_millis(50), Duration::from_secs(60));
         let mut written = |disk: usize| {
             disks[disk].read_exact(&mut [0; REQUEST_BYTES]).unwrap();
-            disks[disk].write_all(&[0; ANSWER_BYTES]).unwrap();
+            disks[disk].write_all(&[0; RESPONSE_BYTES]).unwrap();
         };
         (&client).write_all(&[1; REQUEST_BYTES]).unwrap();
         written(0);

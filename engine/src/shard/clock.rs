@@ -278,7 +278,7 @@ impl<B: IoBackend> Shard<B> {
     fn is_watched(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
         let (raft_group, watch): (_, &Watch) = (replica.log().raft_group(), &self.watch);
         let look = |id: ReplicaId, place: Place| {
-            if driver.answering().any(|answering| answering == id) {
+            if driver.responsive().any(|answering| answering == id) {
                 watch.keep(place, raft_group, now_ticks);
             }
             watch.hears(place, now_ticks) && watch.is_kept(place, raft_group, now_ticks)

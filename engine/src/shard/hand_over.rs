@@ -57,7 +57,7 @@ impl<B: IoBackend> Shard<B> {
         let has_all = |id| driver.matched(id) >= Some(driver.commit());
         let others =
             |id: &ReplicaId| *id != driver.id() && driver.may_lead(*id) && (is_urgent || has_all(*id));
-        let Some(next) = driver.answering().filter(others).max_by_key(|id| driver.matched(*id)) else {
+        let Some(next) = driver.responsive().filter(others).max_by_key(|id| driver.matched(*id)) else {
             return false;
         };
         driver.transfer_leader(next);

@@ -125,6 +125,6 @@ impl<B: IoBackend> Router<B> {
 }
 
 /// The one answer to one question. Another node may have sent none.
-pub fn only<T>(mut answers: Vec<Result<T>>) -> Result<T> {
-    answers.pop().unwrap_or_else(|| Err(malformed()))
+pub fn only<T>(mut responses: Vec<Result<T>>) -> Result<T> {
+    responses.pop().unwrap_or_else(|| Err(malformed()))
 }

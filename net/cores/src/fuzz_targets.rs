@@ -3,7 +3,7 @@
 
 mod sample;
 
-use crate::request::{AnyAnswer, AnyRequest};
+use crate::request::{AnyRequest, AnyResponse};
 use bytes::Bytes;
 use flumen_io::Mono;
 use sample::{Chance, Sample};
@@ -12,11 +12,11 @@ use sample::{Chance, Sample};
 pub const NOW: Mono = Mono(1 << 60);
 
 /// A request and an answer of each kind, by chance; of the questions to consumer groups one.
-pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyAnswer)> {
+pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
     let mut chance = Chance(seed);
     macro_rules! pairs {
         ($($name:ident)*) => {
-            vec![$((AnyRequest::$name(Sample::draw(&mut chance)), AnyAnswer::$name(Sample::draw(&mut chance)))),*]
+            vec![$((AnyRequest::$name(Sample::draw(&mut chance)), AnyResponse::$name(Sample::draw(&mut chance)))),*]
         };
     }
     pairs! {
@@ -43,10 +43,10 @@ pub fn node_request(data: &[u8]) {
 pub fn node_answer(data: &[u8]) {
     let read = |bytes: &[u8]| {
         let kind = bytes.get(8..10).and_then(|kind| Some(u16::from_le_bytes(kind.try_into().ok()?)));
-        AnyAnswer::decode(Bytes::copy_from_slice(bytes), NOW, |_| kind)
+        AnyResponse::decode(Bytes::copy_from_slice(bytes), NOW, |_| kind)
     };
-    let Ok((id, answer)) = read(data) else { return };
-    let bytes = AnyAnswer::encode(answer, id).concat();
+    let Ok((id, response)) = read(data) else { return };
+    let bytes = AnyResponse::encode(response, id).concat();
     let (_, again) = read(&bytes).expect("what was answered can be answered");
-    assert_eq!(AnyAnswer::encode(again, id).concat(), bytes, "an answer comes back the same");
+    assert_eq!(AnyResponse::encode(again, id).concat(), bytes, "an answer comes back the same");
 }

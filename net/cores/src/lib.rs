@@ -29,7 +29,7 @@ pub use lines::{Ends, Lines, weave};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 pub use request::{
-    AlterTopic, AnyAnswer, AnyRequest, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
+    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
     DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,
     GroupImage, GrowTopic, HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
     OffsetsByTime, Producers, Request,

@@ -3,7 +3,7 @@
 //! the same when it is done twice.
 
 use crate::parcel::malformed;
-use crate::request::{AnyAnswer, AnyRequest, MetadataVersion, Request};
+use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, closing};
 use bytes::Bytes;
 use flumen_engine::Shard;
@@ -32,7 +32,7 @@ type Place = (NodeId, ShardId);
 
 /// What became of a request to another node.
 enum Heard {
-    Answer(Result<AnyAnswer>),
+    Response(Result<AnyResponse>),
     /// It never left, or nobody knows whether it was done.
     Lost {
         error: Error,
@@ -68,15 +68,15 @@ impl Nodes {
 
 /// Asked of a leader, here or elsewhere.
 enum Asked {
-    Here(Taker<Result<AnyAnswer>>),
+    Here(Taker<Result<AnyResponse>>),
     There(Taker<Heard>),
 }
 
 impl Asked {
     async fn heard(self) -> Heard {
         match self {
-            Asked::Here(taker) => Heard::Answer(taker.take().await.unwrap_or_else(|| Err(closing()))),
-            Asked::There(taker) => taker.take().await.unwrap_or_else(|| Heard::Answer(Err(closing()))),
+            Asked::Here(taker) => Heard::Response(taker.take().await.unwrap_or_else(|| Err(closing()))),
+            Asked::There(taker) => taker.take().await.unwrap_or_else(|| Heard::Response(Err(closing()))),
         }
     }
 }
@@ -118,7 +118,7 @@ impl<B: IoBackend> Router<B> {
         node: NodeId,
         shard: ShardId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let call = match self.nodes.get().filter(|nodes| nodes.me != node) {
             Some(nodes) => Either::Right(Asked::There(nodes.call((node, shard), request.into()))),
             None => Either::Left(self.call(shard, request)),
@@ -127,7 +127,7 @@ impl<B: IoBackend> Router<B> {
             match call {
                 Either::Left(here) => here.await,
                 Either::Right(there) => match there.heard().await {
-                    Heard::Answer(answer) => answer.map(R::take),
+                    Heard::Response(response) => response.map(R::from_any),
                     Heard::Lost { error, .. } => Err(error),
                 },
             }
@@ -141,7 +141,7 @@ impl<B: IoBackend> Router<B> {
     pub fn call_controller<R: Request>(
         self: &Rc<Self>,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         self.call_leader(RaftGroupId::METADATA, request)
     }
 
@@ -174,7 +174,7 @@ impl<B: IoBackend> Router<B> {
         self: &Rc<Self>,
         raft_group: RaftGroupId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let call = match self.nodes.get() {
             Some(nodes) => Either::Right(self.call_with_retries(nodes, raft_group, request.into())),
             // Large and rare: it would be a part of every connection.
@@ -183,7 +183,7 @@ impl<B: IoBackend> Router<B> {
         async move {
             match call {
                 Either::Left(alone) => alone.await,
-                Either::Right(led) => led.await.map(R::take),
+                Either::Right(led) => led.await.map(R::from_any),
             }
         }
     }
@@ -193,7 +193,7 @@ impl<B: IoBackend> Router<B> {
         nodes: &Nodes,
         raft_group: RaftGroupId,
         request: AnyRequest,
-    ) -> Pin<Box<dyn Future<Output = Result<AnyAnswer>>>> {
+    ) -> Pin<Box<dyn Future<Output = Result<AnyResponse>>>> {
         // What is asked for one behind the other comes there so.
         let mut call = self.try_leader(nodes, raft_group, &request);
         let this = self.clone();
@@ -203,8 +203,8 @@ impl<B: IoBackend> Router<B> {
                 let error = match call {
                     None => no_leader(),
                     Some(call) => match call.heard().await {
-                        Heard::Answer(Err(error)) if is_passing(&error) && may_repeat(&request) => error,
-                        Heard::Answer(answer) => return answer,
+                        Heard::Response(Err(error)) if is_passing(&error) && may_repeat(&request) => error,
+                        Heard::Response(response) => return response,
                         Heard::Lost { error, has_left: true } if !may_repeat(&request) => return Err(error),
                         Heard::Lost { error, .. } => error,
                     },
@@ -237,17 +237,17 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// What came is no request, nor can it be refused.
-    pub fn serve(
+    pub fn serve_remote(
         &self,
         shard: ShardId,
         parcel: Bytes,
-        answer: impl FnOnce(Vec<Bytes>) + 'static,
+        response: impl FnOnce(Vec<Bytes>) + 'static,
     ) -> Result<()> {
         let (id, request) = AnyRequest::decode(parcel)?;
-        let answer = move |done| answer(AnyAnswer::encode(done, id));
+        let response = move |done| response(AnyResponse::encode(done, id));
         match request.and_then(|request| Ok((self.service(shard)?, request))) {
-            Ok((service, request)) => request.serve_in_background(service, answer),
-            Err(error) => answer(Err(error)),
+            Ok((service, request)) => request.serve_in_background(service, response),
+            Err(error) => response(Err(error)),
         }
         Ok(())
     }
@@ -256,14 +256,14 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// It is no answer to anything that was asked there.
-    pub fn hear_answer(&self, at: (NodeId, ShardId), parcel: Bytes) -> Result<()> {
+    pub fn receive_response(&self, at: (NodeId, ShardId), parcel: Bytes) -> Result<()> {
         let nodes = self.nodes.get().ok_or_else(malformed)?;
-        let (id, answer) = AnyAnswer::decode(parcel, self.backend().now(), |id| {
+        let (id, response) = AnyResponse::decode(parcel, self.backend().now(), |id| {
             let waiting = nodes.waiting.borrow();
             waiting.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;
         let waiting = nodes.waiting.borrow_mut().remove(id as usize);
-        waiting.giver.give(Heard::Answer(answer));
+        waiting.giver.give(Heard::Response(response));
         Ok(())
     }
 

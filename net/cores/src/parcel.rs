@@ -4,7 +4,7 @@
 
 mod travels;
 
-use crate::request::{AnyAnswer, AnyRequest};
+use crate::request::{AnyRequest, AnyResponse};
 use bytes::{Buf, Bytes};
 use flumen_engine::groups::{Answer, Ask};
 use flumen_io::Mono;
@@ -108,18 +108,18 @@ macro_rules! kinds {
             }
         }
 
-        impl AnyAnswer {
+        impl AnyResponse {
             fn pack(self, id: u64) -> Vec<Bytes> {
                 match self {
-                    $(AnyAnswer::$name(answer) => pack(id, $number, answer),)*
-                    $(AnyAnswer::Groups(Answer::$question(answer)) => pack(id, $question_number, answer),)*
+                    $(AnyResponse::$name(response) => pack(id, $number, response),)*
+                    $(AnyResponse::Groups(Answer::$question(response)) => pack(id, $question_number, response),)*
                 }
             }
 
-            fn of(opened: &Opened) -> Result<AnyAnswer> {
+            fn of(opened: &Opened) -> Result<AnyResponse> {
                 Ok(match opened.kind {
-                    $($number => AnyAnswer::$name(Travels::unpack(opened)?),)*
-                    $($question_number => AnyAnswer::Groups(Answer::$question(Travels::unpack(opened)?)),)*
+                    $($number => AnyResponse::$name(Travels::unpack(opened)?),)*
+                    $($question_number => AnyResponse::Groups(Answer::$question(Travels::unpack(opened)?)),)*
                     REFUSED => return Err(Travels::unpack(opened)?),
                     _ => return Err(malformed()),
                 })
@@ -202,10 +202,10 @@ impl AnyRequest {
     }
 }
 
-impl AnyAnswer {
+impl AnyResponse {
     /// An answer, or a refusal, as a parcel.
-    pub fn encode(answer: Result<AnyAnswer>, id: u64) -> Vec<Bytes> {
-        let parcel = answer.map(|answer| answer.pack(id));
+    pub fn encode(response: Result<AnyResponse>, id: u64) -> Vec<Bytes> {
+        let parcel = response.map(|response| response.pack(id));
         let parcel = parcel.and_then(|parcel| check_size(&parcel).map(|()| parcel));
         parcel.unwrap_or_else(|error| pack(id, REFUSED, error))
     }
@@ -219,11 +219,11 @@ impl AnyAnswer {
         parcel: Bytes,
         now: Mono,
         kind_of: impl FnOnce(u64) -> Option<u16>,
-    ) -> Result<(u64, Result<AnyAnswer>)> {
+    ) -> Result<(u64, Result<AnyResponse>)> {
         let opened = Opened::new(parcel, now)?;
         let kind = kind_of(opened.id).ok_or_else(malformed)?;
         let fits = opened.kind == kind || opened.kind == REFUSED;
-        Ok((opened.id, if fits { AnyAnswer::of(&opened) } else { Err(malformed()) }))
+        Ok((opened.id, if fits { AnyResponse::of(&opened) } else { Err(malformed()) }))
     }
 }
 

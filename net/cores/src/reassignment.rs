@@ -87,8 +87,8 @@ impl<B: IoBackend> Router<B> {
             )
         };
         let mut reports = ReplicaReports::default();
-        for (place, answer) in places.map(send).collect::<Vec<_>>() {
-            match answer.await {
+        for (place, response) in places.map(send).collect::<Vec<_>>() {
+            match response.await {
                 Ok(Ok(replicas)) => replicas
                     .into_iter()
                     .for_each(|one| reports.replicas.entry(one.group).or_default().push((place, one))),

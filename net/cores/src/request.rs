@@ -214,19 +214,19 @@ pub struct HandOver;
 /// A request with an answer of its own.
 pub trait Request: Into<AnyRequest> + 'static {
     /// What a request that was not refused brings.
-    type Answer: 'static;
+    type Response: 'static;
 
     /// Does it at the desk of its shard. What keeps an order is done before this returns.
     fn serve<B: IoBackend>(
         self,
         service: Rc<ShardService<B>>,
-    ) -> impl Future<Output = Result<Self::Answer>> + 'static;
+    ) -> impl Future<Output = Result<Self::Response>> + 'static;
 
     /// The answer of this request.
     ///
     /// # Panics
     /// When it is the answer of another one.
-    fn take(answer: AnyAnswer) -> Self::Answer;
+    fn from_any(response: AnyResponse) -> Self::Response;
 }
 
 /// Asks for the leader epoch of the batch that holds each offset, or the current epoch at the log end. The answer is `None`
@@ -235,27 +235,27 @@ pub trait Request: Into<AnyRequest> + 'static {
 pub struct EpochsAt(pub Vec<(RaftGroupId, Offset)>);
 
 macro_rules! requests {
-    ($($name:ident($request:ty) -> $answer:ty, by $serve:ident;)*) => {
+    ($($name:ident($request:ty) -> $response:ty, by $serve:ident;)*) => {
         /// Any request, to carry to its shard.
         #[derive(Clone, Debug)]
         pub enum AnyRequest { $(#[doc = concat!("See [`", stringify!($request), "`].")] $name($request),)* }
 
         /// Any answer, to carry back.
         #[derive(Debug)]
-        pub enum AnyAnswer { $(#[doc = concat!("Of [`", stringify!($request), "`].")] $name($answer),)* }
+        pub enum AnyResponse { $(#[doc = concat!("Of [`", stringify!($request), "`].")] $name($response),)* }
 
         impl AnyRequest {
             /// Has it done at the desk of its shard, in a task of its own, and hands over what came of it.
             pub(crate) fn serve_in_background<B: IoBackend>(
                 self,
                 service: Rc<ShardService<B>>,
-                then: impl FnOnce(Result<AnyAnswer>) + 'static,
+                then: impl FnOnce(Result<AnyResponse>) + 'static,
             ) {
                 let backend = service.shard().backend().clone();
                 match self {
                     $(AnyRequest::$name(request) => {
-                        let answer = request.serve(service);
-                        drop(backend.spawn(async move { then(answer.await.map(AnyAnswer::$name)) }));
+                        let response = request.serve(service);
+                        drop(backend.spawn(async move { then(response.await.map(AnyResponse::$name)) }));
                     })*
                 }
             }
@@ -269,17 +269,17 @@ macro_rules! requests {
             }
 
             impl Request for $request {
-                type Answer = $answer;
+                type Response = $response;
 
-                fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$answer>> + 'static {
+                fn serve<B: IoBackend>(self, service: Rc<ShardService<B>>) -> impl Future<Output = Result<$response>> + 'static {
                     // Reads that rely on a leader's lease must see it aged.
                     service.shard().notice_pause();
                     service.$serve(self)
                 }
 
-                fn take(answer: AnyAnswer) -> $answer {
-                    match answer {
-                        AnyAnswer::$name(answer) => answer,
+                fn from_any(response: AnyResponse) -> $response {
+                    match response {
+                        AnyResponse::$name(response) => response,
                         other => unreachable!("a request got the answer of another one: {other:?}"),
                     }
                 }

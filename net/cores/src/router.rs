@@ -9,7 +9,7 @@ use crate::isr::{IsrReports, Replicas};
 use crate::leaders::{Leaders, Witness};
 use crate::nodes::Nodes;
 use crate::reassignment_manager::ReassignmentManager;
-use crate::request::{AnyAnswer, AnyRequest, Request};
+use crate::request::{AnyRequest, AnyResponse, Request};
 use crate::service::ShardService;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::oneshot::{Giver, Taker, oneshot};
@@ -40,11 +40,11 @@ pub enum Message {
         request: Box<AnyRequest>,
     },
     /// What came of it.
-    Answer {
+    Response {
         /// The request.
         id: usize,
         /// Its answer.
-        answer: Box<Result<AnyAnswer>>,
+        response: Box<Result<AnyResponse>>,
     },
     /// A shard of a fetch that the hearer has asked for has found more, or less; it goes on waiting.
     Found {
@@ -62,7 +62,7 @@ pub enum Message {
 /// Somebody who waits for an answer of another core.
 struct Waiting {
     core: usize,
-    giver: Giver<Result<AnyAnswer>>,
+    giver: Giver<Result<AnyResponse>>,
 }
 
 /// One core's way to all shards.
@@ -202,7 +202,7 @@ impl<B: IoBackend> Router<B> {
         &self,
         shard: ShardId,
         request: R,
-    ) -> impl Future<Output = Result<R::Answer>> + use<R, B> {
+    ) -> impl Future<Output = Result<R::Response>> + use<R, B> {
         let core = self.core_of(shard);
         let call = match core == self.core {
             true => Asked::Here(self.service(shard).map(|service| request.serve(service))),
@@ -210,27 +210,27 @@ impl<B: IoBackend> Router<B> {
         };
         async move {
             match call {
-                Asked::Here(answer) => answer?.await,
-                Asked::There(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).map(R::take),
+                Asked::Here(response) => response?.await,
+                Asked::There(taker) => taker.take().await.unwrap_or_else(|| Err(closing())).map(R::from_any),
             }
         }
     }
 
     /// As [`Router::ask`], for requests of any kind.
-    pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyAnswer>> {
+    pub(crate) fn call_any(&self, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyResponse>> {
         let core = self.core_of(shard);
         if core != self.core {
             return self.send(core, shard, request);
         }
         let (giver, taker) = oneshot();
         match self.service(shard) {
-            Ok(service) => request.serve_in_background(service, |answer| giver.give(answer)),
+            Ok(service) => request.serve_in_background(service, |response| giver.give(response)),
             Err(error) => giver.give(Err(error)),
         }
         taker
     }
 
-    fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyAnswer>> {
+    fn send(&self, core: usize, shard: ShardId, request: AnyRequest) -> Taker<Result<AnyResponse>> {
         let (giver, taker) = oneshot();
         let id = self.waiting.borrow_mut().insert(Waiting { core, giver });
         let message = Message::Request { id, shard, request: Box::new(request) };
@@ -257,18 +257,18 @@ impl<B: IoBackend> Router<B> {
             Message::Request { id, shard, request } => {
                 let this = self.clone();
                 // A core that is gone waits for nothing.
-                let answer = move |answer| {
-                    let _ = (this.send)(core, Message::Answer { id, answer: Box::new(answer) });
+                let response = move |response| {
+                    let _ = (this.send)(core, Message::Response { id, response: Box::new(response) });
                 };
                 match self.service(shard) {
-                    Ok(service) => request.serve_in_background(service, answer),
-                    Err(error) => answer(Err(error)),
+                    Ok(service) => request.serve_in_background(service, response),
+                    Err(error) => response(Err(error)),
                 }
             }
-            Message::Answer { id, answer } => {
+            Message::Response { id, response } => {
                 let waiting = self.waiting.borrow_mut().try_remove(id);
                 if let Some(Waiting { giver, .. }) = waiting {
-                    giver.give(*answer);
+                    giver.give(*response);
                 }
             }
             Message::Found { ticket, bytes } => self.add_found(ticket, bytes),
@@ -309,7 +309,7 @@ impl<B: IoBackend> Router<B> {
 
 enum Asked<F> {
     Here(Result<F>),
-    There(Taker<Result<AnyAnswer>>),
+    There(Taker<Result<AnyResponse>>),
 }
 
 pub(crate) fn closing() -> Error {

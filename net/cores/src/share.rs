@@ -129,15 +129,15 @@ impl<B: IoBackend> Router<B> {
 
     /// Waits until some shard has something to say. All are asked, so the group begins in every partition now.
     pub async fn wait_for_any(&self, params: &ShareAcquireParams, wait: Duration) {
-        let (answered, mut tickets) = (LocalQueue::unbounded(), Vec::new());
+        let (responded, mut tickets) = (LocalQueue::unbounded(), Vec::new());
         for (shard, raft_groups) in &params.raft_groups {
             let request = self.request_of(params, raft_groups, 0, wait);
             tickets.push((*shard, request.acquire.ticket));
-            let (call, answered) = (self.call(*shard, request), answered.clone());
-            drop(self.backend().spawn(async move { answered.try_push(call.await.is_ok()) }));
+            let (call, responded) = (self.call(*shard, request), responded.clone());
+            drop(self.backend().spawn(async move { responded.try_push(call.await.is_ok()) }));
         }
         if !tickets.is_empty() {
-            answered.pop().await;
+            responded.pop().await;
         }
         tickets
             .into_iter()
@@ -181,7 +181,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Asks each leader once about its partitions. Of those without a replica here it is not known who that is: all are tried.
-    async fn call_leaders<A, R: Request<Answer = Vec<Result<A>>>>(
+    async fn call_leaders<A, R: Request<Response = Vec<Result<A>>>>(
         &self,
         view: &MetadataView,
         raft_groups: impl Iterator<Item = RaftGroupId>,
@@ -189,11 +189,11 @@ impl<B: IoBackend> Router<B> {
     ) -> BTreeMap<RaftGroupId, Result<A>> {
         let unled =
             || Err(Error::new(Code::NotReady, "the partition has no leader now: ask again after a moment"));
-        let mut answers: BTreeMap<RaftGroupId, Result<A>> =
+        let mut responses: BTreeMap<RaftGroupId, Result<A>> =
             raft_groups.map(|raft_group| (raft_group, unled())).collect();
         for rank in 0.. {
             let mut by_place: BTreeMap<_, Vec<RaftGroupId>> = BTreeMap::new();
-            let open = answers.iter().filter(|(_, answer)| answer.as_ref().is_err_and(is_passing));
+            let open = responses.iter().filter(|(_, response)| response.as_ref().is_err_and(is_passing));
             for raft_group in open.map(|(raft_group, _)| *raft_group) {
                 let replica =
                     view.partition(raft_group).and_then(|(_, partition)| partition.replicas.get(rank));
@@ -206,12 +206,12 @@ impl<B: IoBackend> Router<B> {
             }
             for ((node, shard), raft_groups) in by_place {
                 match Box::pin(self.call_node(node, shard, request(raft_groups.clone()))).await {
-                    Ok(given) => answers.extend(raft_groups.into_iter().zip(given)),
-                    Err(error) => answers
+                    Ok(given) => responses.extend(raft_groups.into_iter().zip(given)),
+                    Err(error) => responses
                         .extend(raft_groups.into_iter().map(|raft_group| (raft_group, Err(error.clone())))),
                 }
             }
         }
-        answers
+        responses
     }
 }

@@ -123,13 +123,13 @@ async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
 async fn serve(stream: TcpStream, state: Arc<HttpState>) -> hyper::Result<()> {
     let service = service_fn(|request| {
         let state = state.clone();
-        async move { Ok::<_, Infallible>(state.answer(&request).await) }
+        async move { Ok::<_, Infallible>(state.handle(&request).await) }
     });
     http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }
 
 impl HttpState {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is answered\n".into());
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -150,8 +150,8 @@ impl HttpState {
                 probe_response(is_ready, &serde_json::json!({ "ready": is_ready, "reasons": reasons }))
             }
             path @ ("/clusterz" | "/restartz") => {
-                let question = if path == "/clusterz" { Check::Healthy } else { Check::Restart(None) };
-                let verdict = self.check(question).await.unwrap_or_else(Verdict::failed);
+                let check_kind = if path == "/clusterz" { Check::Healthy } else { Check::Restart(None) };
+                let verdict = self.check(check_kind).await.unwrap_or_else(Verdict::failed);
                 probe_response(verdict.ok, &serde_json::json!(verdict))
             }
             _ => {
@@ -162,13 +162,13 @@ impl HttpState {
     }
 
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
-    async fn check(&self, question: Check) -> std::result::Result<Verdict, String> {
+    async fn check(&self, check_kind: Check) -> std::result::Result<Verdict, String> {
         let native = self.native.get().ok_or("the node is starting")?.to_string();
         let turn = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
             // Kept until the check ends, even if its client has gone.
             let _turn = turn;
-            health::check(&native, question).map_err(|error| error.message.to_string())
+            health::check(&native, check_kind).map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?
     }

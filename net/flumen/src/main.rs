@@ -23,16 +23,16 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let cli = match cli::parse(std::env::args_os()) {
         Ok(cli) => cli,
-        Err(answer) => {
-            let _ = answer.print();
-            return if answer.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
+        Err(error) => {
+            let _ = error.print();
+            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Ok.into() };
         }
     };
     match &cli.command {
         Command::Tune(args) => ExitCode::from(flumen_tuning::run(args, cli.json)),
         Command::Config(args) => show_config(args, cli.json).into(),
         Command::Bench(args) => verbs::bench(args, cli.node.as_ref(), cli.json),
-        Command::Quickstart(args) => quickstart::run(args, print::Form::of(cli.json)).into(),
+        Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Start(args) => start_node(&args.config).into(),
         _ => verbs::run(&cli).into(),
     }
@@ -48,7 +48,7 @@ fn show_config(args: &ShowConfigArgs, json: bool) -> Exit {
         Ok(loaded) if json => print::out(&config::effective_json(&loaded)),
         Ok(loaded) => print::out(&config::effective_text(&loaded)),
         Err(error) => {
-            print::complain(&error.message);
+            print::report_error(&error.message);
             return Exit::Config;
         }
     }

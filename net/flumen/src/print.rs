@@ -13,24 +13,24 @@ use std::io::{self, IsTerminal, Write};
 
 /// In which form answers are given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// For people.
     Text,
     /// For programs: one JSON object, as `docs/json.md` describes it.
     Json,
 }
 
-impl Form {
+impl OutputFormat {
     /// JSON when `--json` was given.
-    pub(crate) fn of(json: bool) -> Form {
-        if json { Form::Json } else { Form::Text }
+    pub(crate) fn of(json: bool) -> OutputFormat {
+        if json { OutputFormat::Json } else { OutputFormat::Text }
     }
 
     /// Prints an answer: `value` as JSON, or what `text` makes of it.
-    pub(crate) fn answer<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) {
+    pub(crate) fn print<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) {
         match self {
-            Form::Text => out(&text(value)),
-            Form::Json => {
+            OutputFormat::Text => out(&text(value)),
+            OutputFormat::Json => {
                 let json = serde_json::to_string_pretty(value).expect("an answer has string keys only");
                 out(&(json + "\n"));
             }
@@ -52,18 +52,18 @@ pub(crate) fn note(line: &str) {
 }
 
 /// Says what is wrong.
-pub(crate) fn complain(message: &str) {
+pub(crate) fn report_error(message: &str) {
     note(&format!("error: {message}"));
 }
 
 /// Says what is wrong, and which exit code follows.
 pub(crate) fn fail(error: &Error) -> Exit {
-    complain(&error.message);
+    report_error(&error.message);
     Exit::of(error)
 }
 
 /// Whether a person at a terminal says yes.
-pub(crate) fn agrees(question: &str) -> bool {
+pub(crate) fn confirm(question: &str) -> bool {
     let mut answer = String::new();
     if io::stdin().is_terminal() {
         let _ = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));

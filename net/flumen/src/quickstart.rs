@@ -11,7 +11,7 @@ mod witness;
 use crate::cli::node::QuickstartArgs;
 use crate::exit::Exit;
 use crate::logging;
-use crate::print::{self, Form, progress, units};
+use crate::print::{self, OutputFormat, progress, units};
 use crate::start::stop_on_signals;
 use crate::verbs::node_client::NodeClient;
 use crate::verbs::status;
@@ -37,14 +37,14 @@ const LATE_AT: f64 = 0.5;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// `flumen quickstart`
-pub(crate) fn run(args: &QuickstartArgs, form: Form) -> Exit {
-    quickstart(args, form).unwrap_or_else(|error| print::fail(&error))
+pub(crate) fn run(args: &QuickstartArgs, output: OutputFormat) -> Exit {
+    quickstart(args, output).unwrap_or_else(|error| print::fail(&error))
 }
 
-fn quickstart(args: &QuickstartArgs, form: Form) -> Result<Exit> {
+fn quickstart(args: &QuickstartArgs, output: OutputFormat) -> Result<Exit> {
     logging::start_default()?;
     let say = |line: String| {
-        if form == Form::Text {
+        if output == OutputFormat::Text {
             print::out(&(line + "\n"))
         }
     };
@@ -72,7 +72,7 @@ fn quickstart(args: &QuickstartArgs, form: Form) -> Result<Exit> {
     };
     // Before this a signal ends everything at once, and loses nothing.
     let stop = if args.stay { Some(stop_on_signals()?) } else { None };
-    form.answer(&report, |report| report.text() + &report.next(args.stay));
+    output.print(&report, |report| report.text() + &report.next(args.stay));
     let end = match stop {
         Some(stop) => node.running.watch(&stop),
         None => node.running.stop().map(|()| Exit::Ok)?,

@@ -22,7 +22,7 @@ pub(crate) use bench::run as bench;
 
 use crate::cli::{Cli, Command, manual};
 use crate::exit::Exit;
-use crate::print::{self, Form};
+use crate::print::{self, OutputFormat};
 use flumen_model::Result;
 
 /// Runs a verb that asks a running node or looks at a stopped one.
@@ -32,21 +32,21 @@ pub(crate) fn run(cli: &Cli) -> Exit {
 
 fn answer(cli: &Cli) -> Result<Exit> {
     // Only verbs that ask a node mind what FLUMEN_SERVER says.
-    let (servers, form) = (|| cli.servers(), Form::of(cli.json));
+    let (servers, output) = (|| cli.servers(), OutputFormat::of(cli.json));
     match &cli.command {
-        Command::Topic(command) => topic::run(command, &servers()?, form)?,
-        Command::Queue(command) => return queue::run(command, &servers()?, form),
-        Command::Subscription(command) => group::run(command, &servers()?, form)?,
-        Command::Backup(args) => return backup::run(args, &servers()?, form),
+        Command::Topic(command) => topic::run(command, &servers()?, output)?,
+        Command::Queue(command) => return queue::run(command, &servers()?, output),
+        Command::Subscription(command) => group::run(command, &servers()?, output)?,
+        Command::Backup(args) => return backup::run(args, &servers()?, output),
         Command::Completion { shell } => print::out(&manual::completion(*shell)),
         Command::Man { directory } => manual::write_pages(directory)?,
-        Command::Status => status::run(&servers()?, form)?,
-        Command::Cluster(command) => return admin_operations::run(command, &servers()?, form),
-        Command::Produce(args) => return produce::run(args, &servers()?, form),
-        Command::Consume(args) => return consume::run(args, &servers()?, form),
-        Command::Check(args) => return check::check(args, form),
-        Command::Repair(args) => return check::repair(args, form),
-        Command::Finalize(args) => check::finalize(args, form)?,
+        Command::Status => status::run(&servers()?, output)?,
+        Command::Cluster(command) => return admin_operations::run(command, &servers()?, output),
+        Command::Produce(args) => return produce::run(args, &servers()?, output),
+        Command::Consume(args) => return consume::run(args, &servers()?, output),
+        Command::Check(args) => return check::check(args, output),
+        Command::Repair(args) => return check::repair(args, output),
+        Command::Finalize(args) => check::finalize(args, output)?,
         other => unreachable!("{other:?} is not a verb of this room"),
     }
     Ok(Exit::Ok)

@@ -140,15 +140,15 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Keeps a promise.
-    pub(crate) fn answer(&self, slot: u64, answer: Vec<Bytes>) {
-        self.outgoing.borrow_mut().keep(slot, answer, None);
+    pub(crate) fn respond(&self, slot: u64, response: Vec<Bytes>) {
+        self.outgoing.borrow_mut().keep(slot, response, None);
         self.count_unsent();
         self.writable.notify_one();
     }
 
     /// The same for an append that has been durable since then.
-    pub(crate) fn answer_append(&self, slot: u64, answer: Vec<Bytes>, durable: Mono) {
-        self.outgoing.borrow_mut().keep(slot, answer, Some(durable));
+    pub(crate) fn respond_to_produce(&self, slot: u64, response: Vec<Bytes>, durable: Mono) {
+        self.outgoing.borrow_mut().keep(slot, response, Some(durable));
         self.count_unsent();
         self.writable.notify_one();
     }

@@ -43,7 +43,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 impl<B: IoBackend> Connection<B> {
     /// Answers any request but produce.
-    pub(crate) async fn answer_to(self: &Rc<Self>, header: Header, body: Bytes) -> Result<Vec<Bytes>> {
+    pub(crate) async fn dispatch(self: &Rc<Self>, header: Header, body: Bytes) -> Result<Vec<Bytes>> {
         /// Decodes the request, has it handled, and encodes the answer.
         macro_rules! cold {
             ($handler:ident) => {
@@ -61,7 +61,7 @@ impl<B: IoBackend> Connection<B> {
             // The coordinator of all groups is there.
             self.note_owners([ShardId(0)], body.len());
         }
-        let answer = match header.api {
+        let response = match header.api {
             Api::Produce => unreachable!("appends are handed in by the reader"),
             Api::Fetch => return self.fetch(header, &body).await,
             Api::ApiVersions => cold!(versions),
@@ -110,7 +110,7 @@ impl<B: IoBackend> Connection<B> {
             Api::AlterShareGroupOffsets => cold!(alter_share_offsets, await),
             Api::DeleteShareGroupOffsets => cold!(delete_share_offsets, in pieces),
         };
-        Ok(vec![answer])
+        Ok(vec![response])
     }
 
     /// The topic that a request names.
@@ -187,7 +187,7 @@ impl<B: IoBackend> Connection<B> {
         request: fn(Vec<Q>) -> R,
     ) -> Vec<Result<A>>
     where
-        R: Request<Answer = Vec<Result<A>>>,
+        R: Request<Response = Vec<Result<A>>>,
     {
         let count = queries.len();
         let mut by_shard: BTreeMap<ShardId, (Vec<usize>, Vec<Q>)> = BTreeMap::new();
@@ -200,16 +200,18 @@ impl<B: IoBackend> Connection<B> {
             .into_iter()
             .map(|(shard, (indexes, queries))| (indexes, self.router().call(shard, request(queries))))
             .collect();
-        let mut answers: Vec<Option<Result<A>>> = (0..count).map(|_| None).collect();
+        let mut responses: Vec<Option<Result<A>>> = (0..count).map(|_| None).collect();
         for (indexes, pending) in pending {
             match pending.await {
                 Ok(given) => {
-                    indexes.into_iter().zip(given).for_each(|(index, one)| answers[index] = Some(one))
+                    indexes.into_iter().zip(given).for_each(|(index, one)| responses[index] = Some(one))
                 }
-                Err(error) => indexes.into_iter().for_each(|index| answers[index] = Some(Err(error.clone()))),
+                Err(error) => {
+                    indexes.into_iter().for_each(|index| responses[index] = Some(Err(error.clone())))
+                }
             }
         }
-        answers.into_iter().map(|answer| answer.expect("a shard answers every question")).collect()
+        responses.into_iter().map(|response| response.expect("a shard answers every question")).collect()
     }
 }
 

@@ -46,21 +46,21 @@ impl Outgoing {
     }
 
     /// Keeps a promise. Answers that now have all others before them may leave.
-    pub(crate) fn keep(&mut self, slot: u64, answer: Vec<Bytes>, durable: Option<Mono>) {
-        self.bytes += answer.iter().map(Bytes::len).sum::<usize>();
-        self.slots[(slot - self.first) as usize] = Some((answer, durable));
+    pub(crate) fn keep(&mut self, slot: u64, response: Vec<Bytes>, durable: Option<Mono>) {
+        self.bytes += response.iter().map(Bytes::len).sum::<usize>();
+        self.slots[(slot - self.first) as usize] = Some((response, durable));
         while let Some(slot) = self.slots.pop_front_if(|slot| slot.is_some()) {
-            let (answer, durable) = slot.expect("it is there");
+            let (response, durable) = slot.expect("it is there");
             self.first += 1;
             self.appends.extend(durable);
-            self.emit(&answer);
+            self.emit(&response);
         }
     }
 
-    fn emit(&mut self, answer: &[Bytes]) {
-        let length = answer.iter().map(Bytes::len).sum::<usize>();
+    fn emit(&mut self, response: &[Bytes]) {
+        let length = response.iter().map(Bytes::len).sum::<usize>();
         self.pack(&u32::try_from(length).expect("an answer is far below 4 GiB").to_be_bytes());
-        for piece in answer {
+        for piece in response {
             match piece.len() <= SMALL_BYTES {
                 true => self.pack(piece),
                 false => {
@@ -93,7 +93,7 @@ impl Outgoing {
             return Err(empty);
         }
         let slices = std::mem::replace(&mut self.slices, empty);
-        self.bytes = self.slots.iter().flatten().flat_map(|(answer, _)| answer).map(Bytes::len).sum();
+        self.bytes = self.slots.iter().flatten().flat_map(|(response, _)| response).map(Bytes::len).sum();
         Ok(slices)
     }
 

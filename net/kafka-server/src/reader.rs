@@ -109,7 +109,7 @@ impl<B: IoBackend> Connection<B> {
             Opened::VersionsOnly { correlation } => {
                 let slot = self.promise();
                 let header = Header { api: Api::ApiVersions, version: 0, correlation };
-                self.answer(slot, vec![self.versions_unsupported(header)?]);
+                self.respond(slot, vec![self.versions_unsupported(header)?]);
                 return Ok(());
             }
         };
@@ -121,8 +121,8 @@ impl<B: IoBackend> Connection<B> {
         // The members of a large group wait for each other, and the coordinator limits what it keeps of them.
         let _until_answered = share.filter(|_| header.api != Api::JoinGroup);
         let slot = self.promise();
-        let answer: Vec<Bytes> = self.answer_to(header, body.freeze()).await?;
-        self.answer(slot, answer);
+        let response: Vec<Bytes> = self.dispatch(header, body.freeze()).await?;
+        self.respond(slot, response);
         self.close_if_isolated(header.api);
         Ok(())
     }

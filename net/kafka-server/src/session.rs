@@ -197,11 +197,11 @@ mod tests {
     }
 
     /// Lets each partition that would be read answer, and returns whom the client hears of.
-    fn told(session: &mut Session, answer: impl Fn(i32) -> PartAnswer) -> Vec<i32> {
+    fn told(session: &mut Session, response: impl Fn(i32) -> PartAnswer) -> Vec<i32> {
         let (topics, _) = session.wanted();
         let numbers: Vec<i32> =
             topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number).collect();
-        let mut fetched: Vec<PartAnswer> = numbers.iter().map(|number| answer(*number)).collect();
+        let mut fetched: Vec<PartAnswer> = numbers.iter().map(|number| response(*number)).collect();
         session.tell(&topics, &mut fetched);
         numbers
             .into_iter()

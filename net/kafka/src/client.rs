@@ -39,7 +39,7 @@ pub fn request(header: Header, client: &str, request: &impl Encodable) -> Vec<u8
 }
 
 /// Cuts the next answer off, without its length; none while it is not whole.
-pub fn next_answer(received: &mut BytesMut) -> Option<Bytes> {
+pub fn next_response(received: &mut BytesMut) -> Option<Bytes> {
     let length = received.first_chunk::<LENGTH_BYTES>().map(|length| u32::from_be_bytes(*length) as usize)?;
     if received.len() - LENGTH_BYTES < length {
         return None;
@@ -52,16 +52,16 @@ pub fn next_answer(received: &mut BytesMut) -> Option<Bytes> {
 ///
 /// # Errors
 /// [`flumen_model::Code::InvalidRequest`] when it answers another request, or is none.
-pub fn read_answer<A: Decodable>(header: Header, mut answer: Bytes) -> Result<A> {
+pub fn read_response<A: Decodable>(header: Header, mut response: Bytes) -> Result<A> {
     let wrong = |what: &str| malformed(&format!("the answer to {header:?} {what}"));
-    if answer.len() < 4 || answer.get_i32() != header.correlation {
+    if response.len() < 4 || response.get_i32() != header.correlation {
         return Err(wrong("is that to another request"));
     }
     // A client must be able to read this one before it knows any version.
     let has_tags = header.api != Api::ApiVersions && header.api.is_flexible(header.version);
-    if has_tags && (answer.is_empty() || answer.get_u8() != 0) {
+    if has_tags && (response.is_empty() || response.get_u8() != 0) {
         return Err(wrong("has tags in its header that nobody knows"));
     }
-    let read = A::decode(&mut answer, header.version).map_err(|error| wrong(&error.to_string()))?;
-    if answer.is_empty() { Ok(read) } else { Err(wrong("goes on behind its end")) }
+    let read = A::decode(&mut response, header.version).map_err(|error| wrong(&error.to_string()))?;
+    if response.is_empty() { Ok(read) } else { Err(wrong("goes on behind its end")) }
 }

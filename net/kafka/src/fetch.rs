@@ -18,7 +18,7 @@ const ENDPOINTS_FROM: i16 = 16;
 const PARTITION_HEAD_BYTES: usize = 48;
 const TOPIC_HEAD_BYTES: usize = 22;
 /// The same for the answer itself.
-const ANSWER_HEAD_BYTES: usize = 22;
+const RESPONSE_HEAD_BYTES: usize = 22;
 
 /// A request to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl FetchRequest {
             let name = if let TopicRef::Name(name) = &requested.topic { name.len() } else { 0 };
             name + TOPIC_HEAD_BYTES + requested.partitions.len() * PARTITION_HEAD_BYTES
         };
-        ANSWER_HEAD_BYTES + self.topics.iter().map(topic).sum::<usize>()
+        RESPONSE_HEAD_BYTES + self.topics.iter().map(topic).sum::<usize>()
     }
 }
 

@@ -186,7 +186,7 @@ impl<B: IoBackend> Audience for Ear<B> {
     fn asked(&self, parcel: Bytes, asker: Asker) -> Result<()> {
         match (self.shard.upgrade(), self.router.upgrade()) {
             (Some(shard), Some(router)) => {
-                router.serve(shard.id(), parcel, move |answer| asker.answer(answer))
+                router.serve_remote(shard.id(), parcel, move |answer| asker.answer(answer))
             }
             _ => Err(Error::new(Code::Closed, "the node is closing")),
         }
@@ -208,7 +208,7 @@ impl<B: IoBackend> Audience for Answers<B> {
     }
 
     fn answered(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
-        self.router.upgrade().map_or(Ok(()), |router| router.hear_answer((node, shard), parcel))
+        self.router.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), parcel))
     }
 }
 
@@ -229,7 +229,7 @@ struct Copies<B: IoBackend> {
 }
 
 impl<B: IoBackend> Copies<B> {
-    fn ask<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Answer> {
+    fn ask<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Response> {
         match self.router.upgrade() {
             Some(router) => Box::pin(router.call_node(node, shard, request)),
             None => Box::pin(async { Err(Error::new(Code::Closed, "the node is closing")) }),

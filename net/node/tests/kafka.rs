@@ -46,7 +46,7 @@ fn on_a_node_of<F: Future<Output = ()> + 'static>(
 }
 
 fn read<A: Decodable>(header: Header, answer: Bytes) -> A {
-    client::read_answer(header, answer).unwrap()
+    client::read_response(header, answer).unwrap()
 }
 
 /// The last version of Fetch that names topics in the old form.

@@ -123,7 +123,7 @@ impl<B: IoBackend> Door<B> {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
             let late = |_| Err(Error::new(Code::Timeout, "no hello came in time"));
             let heard =
-                timeout(&this.backend, limit, hello::answer(&this.backend, &this.roster, &stream)).await;
+                timeout(&this.backend, limit, hello::accept(&this.backend, &this.roster, &stream)).await;
             match heard.unwrap_or_else(late) {
                 Ok(hello::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };

@@ -74,13 +74,13 @@ pub async fn inquire<B: IoBackend>(
 ) -> Result<(Identity, Bytes)> {
     let Called { stream, identity, unread, .. } =
         call(backend, roster, &roster.me(), address, Purpose::Inquiry).await?;
-    let answer = in_time(backend, async {
+    let accept = in_time(backend, async {
         say(&stream, question).await?;
         hear(&stream, unread).await
     })
     .await;
     let _ = stream.shutdown(std::net::Shutdown::Both);
-    Ok((identity, answer?))
+    Ok((identity, accept?))
 }
 
 /// Gives up an inquiry that takes too long.
@@ -210,7 +210,7 @@ pub(crate) struct Caller {
 }
 
 /// Hears who calls. Whoever cannot prove the secret learns nothing but who this node says it is.
-pub(crate) async fn answer<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
+pub(crate) async fn accept<B: IoBackend>(backend: &B, roster: &Roster, stream: &B::Stream) -> Result<Caller> {
     let mut received = Received::default();
     let theirs = Greeting::read(&received.take_greeting(stream).await?)?;
     let purpose = theirs.purpose();

@@ -76,7 +76,7 @@ impl Driver {
         let go = now.iter().filter(|id| !voters.contains(id));
         let is_urgent = now.len() >= voters.len() && go.clone().all(|id| !self.health(*id).alive);
         let is_ready = |id: &ReplicaId| {
-            let abstains = self.answers.abstains(*id);
+            let abstains = self.responses.abstains(*id);
             self.matched(*id) > Some(Index(0)) && abstains.is_some_and(|abstains| is_urgent || !abstains)
         };
         if !come.clone().all(is_ready) {
@@ -183,7 +183,7 @@ impl Driver {
         }
         let commit = self.commit().0;
         self.raw.raft.prs().get(id.0).map_or(Health::default(), |progress| Health {
-            alive: self.answers.has(id),
+            alive: self.responses.has(id),
             caught_up: progress.matched + CAUGHT_UP_ENTRIES >= commit,
         })
     }

@@ -72,7 +72,7 @@ impl Driver {
             raw.raft.become_follower(term, 0);
         }
         raw.tick();
-        self.answers.advance(1, self.config.election_ticks, self.commit());
+        self.responses.advance(1, self.config.election_ticks, self.commit());
         self.give_up_lost_snapshots();
         self.trim();
     }
@@ -117,7 +117,7 @@ impl Driver {
             _ => return,
         }
         if self.raw.raft.prs().get(m.from).is_some() {
-            self.answers.note(&message, self.config.election_ticks);
+            self.responses.record(&message, self.config.election_ticks);
         }
         let (kind, last_of) = (message.kind(), message.is_quiesce().then(|| message.from()));
         if message.is_heartbeat() {
@@ -156,14 +156,14 @@ impl Driver {
 
     /// The way to this replica is cut: it may have forgotten whom it answered last.
     pub fn report_cut(&mut self, to: ReplicaId) {
-        self.answers.forget(to);
+        self.responses.forget(to);
         self.report_unreachable(to);
     }
 
     /// Hands leadership to a voter, if it catches up within an election timeout. Nothing is promised: see
     /// [`Driver::leader`] later. Meanwhile proposals are refused.
     pub fn transfer_leader(&mut self, to: ReplicaId) {
-        if self.is_leader() && self.conf().is_voter(to) && self.answers.abstains(to) != Some(true) {
+        if self.is_leader() && self.conf().is_voter(to) && self.responses.abstains(to) != Some(true) {
             self.quiesce = None;
             self.raw.transfer_leader(to.0);
         }

@@ -22,7 +22,7 @@ pub enum Candidacy {
 
 /// When members last answered, in ticks that this driver was given or has missed.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct Responses {
     ticks: u64,
     /// When the last missed ticks began. Answers that are read before `stale_until` may be that old.
     stale_since: u64,
@@ -33,7 +33,7 @@ pub(super) struct Answers {
     marks: (Index, Index),
 }
 
-impl Answers {
+impl Responses {
     /// Lets `elapsed` ticks pass. A member that was silent for `patience` ticks is forgotten.
     pub(super) fn advance(&mut self, elapsed: u64, patience: usize, commit: Index) {
         let (before, ticks) = (self.ticks, self.ticks + elapsed);
@@ -45,9 +45,9 @@ impl Answers {
     }
 
     /// A message came in.
-    pub(super) fn note(&mut self, message: &Message, patience: usize) {
+    pub(super) fn record(&mut self, message: &Message, patience: usize) {
         let arrived = if self.ticks < self.stale_until { self.stale_since } else { self.ticks };
-        if !message.is_answer() || self.ticks - arrived >= patience as u64 {
+        if !message.is_response() || self.ticks - arrived >= patience as u64 {
             return;
         }
         let abstains = message.abstains();
@@ -80,9 +80,9 @@ impl Driver {
     /// The caller has stood still for so many ticks. That starts no election; but what members said before is so much older, and
     /// they may have another leader by now.
     pub fn miss_ticks(&mut self, ticks: u64) {
-        self.answers.stale_since = self.answers.ticks;
-        self.answers.stale_until = self.answers.ticks + ticks + STALE_TICKS;
-        self.answers.advance(ticks, self.config.election_ticks, self.commit());
+        self.responses.stale_since = self.responses.ticks;
+        self.responses.stale_until = self.responses.ticks + ticks + STALE_TICKS;
+        self.responses.advance(ticks, self.config.election_ticks, self.commit());
     }
 
     /// Whether this replica leads, and a majority has responded so recently that no other replica can have been elected. The
@@ -90,7 +90,8 @@ impl Driver {
     pub fn has_lease(&self) -> bool {
         // A follower's election timer starts before its response arrives: the last fifth is the margin for that.
         let lease_ticks = self.config.election_ticks as u64 * 4 / 5;
-        let is_recent = |id: &&ReplicaId| **id == self.config.id || self.answers.is_within(**id, lease_ticks);
+        let is_recent =
+            |id: &&ReplicaId| **id == self.config.id || self.responses.is_within(**id, lease_ticks);
         // The target of a leadership transfer campaigns as soon as it has caught up, without an election timeout.
         let transferee = self.raw.raft.lead_transferee.map(ReplicaId);
         let is_transferred = transferee.is_some_and(|to| self.matched(to) == Some(self.last_index()));
@@ -101,27 +102,27 @@ impl Driver {
 
     /// The members that have answered within an election timeout, learners and itself included, sorted. Nobody, unless it
     /// leads.
-    pub fn answering(&self) -> impl Iterator<Item = ReplicaId> {
+    pub fn responsive(&self) -> impl Iterator<Item = ReplicaId> {
         let members = self.conf().members().filter(|_| self.is_leader());
-        members.filter(|id| *id == self.config.id || self.answers.has(*id))
+        members.filter(|id| *id == self.config.id || self.responses.has(*id))
     }
 
     /// Whether a leadership can be handed to a member: it votes, answers, and is willing.
     pub fn may_lead(&self, id: ReplicaId) -> bool {
-        self.conf().is_voter(id) && self.answers.abstains(id) == Some(false)
+        self.conf().is_voter(id) && self.responses.abstains(id) == Some(false)
     }
 
     /// Those of [`Driver::answering`] that keep up: they durably have what was committed two election timeouts ago. One that
     /// answers and has no room for more falls out of them.
     pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
         let keeps_up =
-            |id: &ReplicaId| self.matched(*id).is_some_and(|matched| matched >= self.answers.marks.0);
-        self.answering().filter(move |id| *id == self.config.id || keeps_up(id))
+            |id: &ReplicaId| self.matched(*id).is_some_and(|matched| matched >= self.responses.marks.0);
+        self.responsive().filter(move |id| *id == self.config.id || keeps_up(id))
     }
 
     /// The members of [`Driver::in_sync`] that could take over: they report neither missing records nor a full or slow disk.
     pub fn caught_up(&self) -> impl Iterator<Item = ReplicaId> {
-        self.in_sync().filter(|id| *id == self.config.id || self.answers.abstains(*id) == Some(false))
+        self.in_sync().filter(|id| *id == self.config.id || self.responses.abstains(*id) == Some(false))
     }
 
     /// The members that durably have everything up to `index`, as far as it knows, sorted. Nobody, unless it leads.

@@ -52,7 +52,7 @@ impl Driver {
         let end = self.last_index();
         let has_all = |id| {
             id == self.config.id
-                || (self.answers.abstains(id) == Some(false) && self.matched(id) == Some(end))
+                || (self.responses.abstains(id) == Some(false) && self.matched(id) == Some(end))
         };
         self.is_leader()
             && (self.commit(), self.applied) == (end, end)

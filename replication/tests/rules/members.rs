@@ -4,7 +4,7 @@ use crate::common::{Ring, id, ids};
 use flumen_replication::{ConfChange, ReplicaId, Restored, Role};
 
 fn answering(ring: &mut Ring, n: u64) -> Vec<ReplicaId> {
-    ring.driver(n).answering().collect()
+    ring.driver(n).responsive().collect()
 }
 
 #[test]

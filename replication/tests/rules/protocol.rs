@@ -126,7 +126,7 @@ fn a_member_that_answers_and_takes_nothing_falls_out_of_those_in_sync() {
             taken.for_each(|message| ring.deliver(message));
         }
     }
-    assert_eq!(ring.driver(1).answering().collect::<Vec<_>>(), ids([1, 2, 3]));
+    assert_eq!(ring.driver(1).responsive().collect::<Vec<_>>(), ids([1, 2, 3]));
     assert_eq!(ring.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2]));
     ring.run(60);
     assert_eq!(ring.driver(1).in_sync().collect::<Vec<_>>(), ids([1, 2, 3]));

@@ -4,7 +4,7 @@
 use super::strangers::batch;
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
-use flumen_cores::{AnyAnswer, AnyRequest};
+use flumen_cores::{AnyRequest, AnyResponse};
 use flumen_model::RaftGroupId;
 use flumen_model::batch::Compression;
 use flumen_peers::fuzz_targets::{frame_of, greeting_of};
@@ -33,7 +33,7 @@ fn requests() -> Vec<Seed> {
     for (request, answer) in (0..20).flat_map(flumen_cores::fuzz_targets::samples) {
         for (target, parcel) in [
             ("node_request", AnyRequest::encode(request, 7).expect("it is small")),
-            ("node_answer", AnyAnswer::encode(Ok(answer), 7)),
+            ("node_answer", AnyResponse::encode(Ok(answer), 7)),
         ] {
             let bytes = parcel.concat();
             let name = format!("kind-{:02}", bytes[8]);

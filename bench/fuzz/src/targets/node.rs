@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemMachine, MemStream, MemWorld};
 use flumen_io::{IoBackend, Machine, Read, Stream};
-use flumen_kafka::client::next_answer;
+use flumen_kafka::client::next_response;
 use flumen_kafka::examples::{example, frame};
 use flumen_kafka::{APIS, Api, Header};
 use flumen_model::Error;
@@ -119,7 +119,7 @@ async fn is_answered(backend: &MemBackend, stream: &MemStream, request: &[u8]) -
         stream.write(vec![request.to_vec().into()]).await.0.ok()?;
         let mut received = BytesMut::with_capacity(64 * 1024);
         loop {
-            if let Some(answer) = next_answer(&mut received) {
+            if let Some(answer) = next_response(&mut received) {
                 return Some(answer);
             }
             received.reserve(64 * 1024);

@@ -9,7 +9,7 @@ const LINUX: &str = "5.19";
 /// Operations that leave with one system call; what does not fit costs another one.
 const SUBMISSIONS: u32 = 256;
 /// Answers that wait in memory that we share with the kernel; it keeps what does not fit.
-const ANSWERS: u32 = 4096;
+const COMPLETIONS: u32 = 4096;
 
 /// What the kernel offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub fn preflight() -> Result<PreflightReport, String> {
 /// A ring for this thread, and whether it is of the better kind.
 pub(super) fn ring() -> io::Result<(IoUring, bool)> {
     let mut builder = IoUring::builder();
-    builder.setup_cqsize(ANSWERS).setup_submit_all().setup_taskrun_flag();
+    builder.setup_cqsize(COMPLETIONS).setup_submit_all().setup_taskrun_flag();
     let deferred = || builder.clone().setup_single_issuer().setup_defer_taskrun().build(SUBMISSIONS);
     match patiently(deferred) {
         Ok(uring) => Ok((uring, true)),

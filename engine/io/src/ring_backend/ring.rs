@@ -104,7 +104,7 @@ impl Ring {
                 self.tolerate(uring.submit());
             }
         }
-        self.take_answers();
+        self.reap_completions();
     }
 
     /// The same, and sleeps until there is an answer or the time is over.
@@ -112,7 +112,7 @@ impl Ring {
         let limit = limit.map(Timespec::from);
         let args = limit.as_ref().map_or(SubmitArgs::new(), |limit| SubmitArgs::new().timespec(limit));
         self.tolerate(self.uring.borrow().submitter().submit_with_args(1, &args));
-        self.take_answers();
+        self.reap_completions();
     }
 
     /// The kernel may have been interrupted, run out of time, or want its answers taken first: the loop comes again.
@@ -127,19 +127,19 @@ impl Ring {
         }
     }
 
-    fn take_answers(&self) {
+    fn reap_completions(&self) {
         loop {
             // One at a time: what is woken or dropped may begin or drop operations.
-            let answer = self.uring.borrow_mut().completion().next();
-            let Some(answer) = answer else { return };
-            match answer.user_data() {
+            let completion = self.uring.borrow_mut().completion().next();
+            let Some(completion) = completion else { return };
+            match completion.user_data() {
                 CANCELLED => {}
-                WOKEN if cqueue::more(answer.flags()) => {}
+                WOKEN if cqueue::more(completion.flags()) => {}
                 WOKEN => {
-                    assert!(answer.result() >= 0, "an event can always be watched");
+                    assert!(completion.result() >= 0, "an event can always be watched");
                     self.watch();
                 }
-                key => self.slots.answered(key as usize, answer.result()),
+                key => self.slots.complete(key as usize, completion.result()),
             }
         }
     }

@@ -22,7 +22,7 @@ pub(super) enum Kind {
 enum State {
     Waiting(Option<Waker>),
     /// The kernel's answer, which nobody has taken yet.
-    Answered(i32),
+    Completed(i32),
     /// Nobody waits; this is what the kernel still uses.
     Abandoned(#[allow(dead_code, reason = "kept for its drop")] Box<dyn Any>),
 }
@@ -55,7 +55,7 @@ impl Slots {
 
     /// Whether the kernel still has something to answer.
     pub(super) fn is_any_open(&self) -> bool {
-        self.slots.borrow().iter().any(|(_, slot)| !matches!(slot.state, State::Answered(_)))
+        self.slots.borrow().iter().any(|(_, slot)| !matches!(slot.state, State::Completed(_)))
     }
 
     /// What never ends by itself.
@@ -65,13 +65,13 @@ impl Slots {
     }
 
     /// The kernel has answered: it uses nothing of this operation any more.
-    pub(super) fn answered(&self, key: usize, result: i32) {
+    pub(super) fn complete(&self, key: usize, result: i32) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[key];
         if slot.kind == Kind::Awaited {
             self.awaited.set(self.awaited.get() - 1);
         }
-        match mem::replace(&mut slot.state, State::Answered(result)) {
+        match mem::replace(&mut slot.state, State::Completed(result)) {
             State::Waiting(waker) => {
                 drop(slots);
                 if let Some(waker) = waker {
@@ -83,7 +83,7 @@ impl Slots {
                 drop(slots);
                 drop(held);
             }
-            State::Answered(_) => unreachable!("the kernel answers once"),
+            State::Completed(_) => unreachable!("the kernel answers once"),
         }
     }
 
@@ -91,7 +91,7 @@ impl Slots {
     pub(super) fn poll(&self, key: usize, cx: &mut Context<'_>) -> Poll<i32> {
         let mut slots = self.slots.borrow_mut();
         match &mut slots[key].state {
-            State::Answered(result) => {
+            State::Completed(result) => {
                 let result = *result;
                 slots.remove(key);
                 Poll::Ready(result)
@@ -111,7 +111,7 @@ impl Slots {
     /// Nobody waits any more: `held` stays until the answer. Returns whether the kernel must be asked to end it.
     pub(super) fn abandon(&self, key: usize, held: Box<dyn Any>) -> bool {
         let mut slots = self.slots.borrow_mut();
-        if matches!(slots[key].state, State::Answered(_)) {
+        if matches!(slots[key].state, State::Completed(_)) {
             slots.remove(key);
             return false;
         }
@@ -154,7 +154,7 @@ mod tests {
         let (key, buffer, at) = begun(&slots, Kind::Plain);
         assert_eq!(poll(&slots, key), Poll::Pending);
         kernel_writes(at);
-        slots.answered(key, 1);
+        slots.complete(key, 1);
         assert_eq!(poll(&slots, key), Poll::Ready(1));
         assert!(buffer.as_ref().iter().all(|byte| *byte == 7));
         // The wait is dropped first, polled before or not; the same place is used again meanwhile.
@@ -167,9 +167,9 @@ mod tests {
             let (other, others, elsewhere) = begun(&slots, Kind::Plain);
             assert!(other != key && elsewhere != at, "neither place nor memory is free");
             kernel_writes(at);
-            slots.answered(key, -libc::ECANCELED);
+            slots.complete(key, -libc::ECANCELED);
             kernel_writes(elsewhere);
-            slots.answered(other, 2);
+            slots.complete(other, 2);
             // The answer was there, and nobody took it.
             assert!(!slots.abandon(other, Box::new(others)));
         }
@@ -189,10 +189,10 @@ mod tests {
         let (inner, buffer, at) = begun(&slots, Kind::Awaited);
         let outer = slots.begin(Kind::Plain);
         slots.abandon(outer, Box::new(Holder(Rc::clone(&slots), Some((inner, buffer)))));
-        slots.answered(outer, 0);
+        slots.complete(outer, 0);
         assert!(slots.is_any_awaited() && slots.is_any_open());
         kernel_writes(at);
-        slots.answered(inner, 0);
+        slots.complete(inner, 0);
         assert!(!slots.is_any_awaited() && !slots.is_any_open());
     }
 }

@@ -232,7 +232,7 @@ impl ConsumerGroup {
             turn.refuse(older.call, member.classic.is_some(), replaced());
         }
         self.share(turn);
-        self.answer(turn, id);
+        self.respond(turn, id);
     }
 
     /// A new member, one that was fenced, or one whose answer was lost. Tells whether the group did not know its id.
@@ -375,9 +375,9 @@ impl ConsumerGroup {
             self.remove(turn, &id);
             Ok(())
         };
-        let answers = leaving.into_iter().map(leave).collect();
+        let responses = leaving.into_iter().map(leave).collect();
         self.share(turn);
-        answers
+        responses
     }
 
     fn check_member(&self, id: &str, instance: Option<&str>) -> Result<()> {

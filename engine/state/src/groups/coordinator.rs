@@ -348,11 +348,11 @@ impl Coordinator {
     /// Takes in a sync, whose answer is an effect.
     pub fn sync(&mut self, now: Now, call: Call, request: SyncGroup) {
         let result = group_name(&request.group).and_then(|name| {
-            let answer = self.step(now, &name, |group, turn| match group {
+            let response = self.step(now, &name, |group, turn| match group {
                 Kind::Classic(group) => group.sync(turn, call, request),
                 Kind::Consumer(group) => group.sync(turn, call, &request),
             });
-            answer.unwrap_or_else(|| Err(unknown_member()))
+            response.unwrap_or_else(|| Err(unknown_member()))
         });
         if let Err(error) = result {
             self.out.push(Effect::Synced(call, Err(error)));
@@ -377,8 +377,8 @@ impl Coordinator {
     pub fn leave(&mut self, now: Now, request: LeaveGroup) -> Result<Vec<Result<()>>> {
         let name = group_name(&request.group)?;
         let leave = |group: &mut Kind, turn: &mut Turn<'_>| either!(group, group => group.leave(turn, request.members));
-        let answers = self.step(now, &name, leave);
-        answers.ok_or_else(unknown_member)
+        let responses = self.step(now, &name, leave);
+        responses.ok_or_else(unknown_member)
     }
 
     /// Whether positions may be committed. `is_known` says whether anything is durable of the group.
@@ -438,7 +438,7 @@ impl Coordinator {
             matching: &mut self.matching,
             out: &mut self.out,
         };
-        let answer = step(&mut seat.group, &mut turn);
+        let response = step(&mut seat.group, &mut turn);
         if let Kind::Consumer(group) = &mut seat.group
             && group.is_left_to_classic()
         {
@@ -446,7 +446,7 @@ impl Coordinator {
             seat.group = Kind::Classic(Group::given_back(&mut turn, &generation));
         }
         self.settle(name);
-        Some(answer)
+        Some(response)
     }
 
     /// Counts a group anew, sets its wake-up, and lets go of it when all that is known of it is durable.

@@ -38,12 +38,12 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    fn joined(&mut self, call: Call, answer: Result<Join>) {
-        self.out.push(Effect::Joined(call, answer));
+    fn joined(&mut self, call: Call, response: Result<Join>) {
+        self.out.push(Effect::Joined(call, response));
     }
 
-    fn synced(&mut self, call: Call, answer: Result<Synced>) {
-        self.out.push(Effect::Synced(call, answer));
+    fn synced(&mut self, call: Call, response: Result<Synced>) {
+        self.out.push(Effect::Synced(call, response));
     }
 
     /// Refuses a join, or what a member of the other protocol has said.
@@ -182,14 +182,14 @@ impl Group {
         let member = &self.members[&*request.member];
         let is_same = member.told.protocols == request.protocols;
         let is_leader = *self.leader == *request.member;
-        let is_answered = match self.phase {
+        let is_retry = match self.phase {
             // Its answer may have been lost.
             Phase::Completing { .. } => is_same,
             // A leader joins again to have the partitions shared anew, whatever it says.
             Phase::Stable => is_same && !is_leader,
             _ => false,
         };
-        if is_answered {
+        if is_retry {
             let joined = self.joined(&request.member, &self.leader, false);
             turn.joined(call, Ok(Join::Joined(joined)));
             return Ok(());
@@ -254,13 +254,13 @@ impl Group {
 
     pub(super) fn leave(&mut self, turn: &mut Turn<'_>, leaving: Vec<Leave>) -> Vec<Result<()>> {
         let members = self.members.len();
-        let answers: Vec<_> = leaving.into_iter().map(|one| self.leave_one(turn, &one)).collect();
+        let responses: Vec<_> = leaving.into_iter().map(|one| self.leave_one(turn, &one)).collect();
         if self.members.len() < members {
             self.rebalance(turn);
         } else {
             self.complete_if_all_joined(turn);
         }
-        answers
+        responses
     }
 
     fn leave_one(&mut self, turn: &mut Turn<'_>, one: &Leave) -> Result<()> {

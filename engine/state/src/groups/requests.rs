@@ -441,7 +441,7 @@ pub trait GroupRequest: Into<Ask> {
     ///
     /// # Panics
     /// When it is the answer of another one.
-    fn from_response(answer: Answer) -> Self::Response;
+    fn from_response(response: Answer) -> Self::Response;
 }
 
 macro_rules! questions {

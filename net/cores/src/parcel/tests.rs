@@ -36,7 +36,7 @@ fn requests_and_answers_have_their_golden_bytes() {
     let append = Append { batches: vec![(RaftGroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
     let front = [17, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0xf4, 0xff, 0xff, 0xff, 1, 0, 0, 0, 2];
     assert_eq!(asked(append)[..], [&head(1, 21)[..], &front, b"batch"].concat());
-    let refused = AnyAnswer::encode(Err(Error::new(Code::Busy, "later")), ID);
+    let refused = AnyResponse::encode(Err(Error::new(Code::Busy, "later")), ID);
     assert_eq!(joined(refused)[..], [&head(0, 9)[..], &[2], b"later\xff\xff\xff"].concat());
 }
 
@@ -54,8 +54,8 @@ fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
             }
             _ => {
                 let kind = u16::from_le_bytes([said[8], said[9]]);
-                let (id, answer) = AnyAnswer::decode(said.clone(), NOW, |_| Some(kind)).unwrap();
-                joined(AnyAnswer::encode(Ok(answer.expect(line)), id))
+                let (id, response) = AnyResponse::decode(said.clone(), NOW, |_| Some(kind)).unwrap();
+                joined(AnyResponse::encode(Ok(response.expect(line)), id))
             }
         };
         assert_eq!(again, said, "{line}");
@@ -65,15 +65,15 @@ fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
 #[test]
 fn whatever_is_asked_and_answered_comes_back_equal() {
     for seed in 0..300 {
-        for (request, answer) in samples(seed) {
+        for (request, response) in samples(seed) {
             let said = format!("{request:?}");
             let (id, read) = AnyRequest::decode(joined(request.encode(seed).unwrap())).unwrap();
             assert_eq!((id, format!("{:?}", read.unwrap())), (seed, said));
 
-            let said = format!("{answer:?}");
-            let parcel = joined(AnyAnswer::encode(Ok(answer), seed));
+            let said = format!("{response:?}");
+            let parcel = joined(AnyResponse::encode(Ok(response), seed));
             let kind = u16::from_le_bytes([parcel[8], parcel[9]]);
-            let (id, read) = AnyAnswer::decode(parcel, NOW, |_| Some(kind)).unwrap();
+            let (id, read) = AnyResponse::decode(parcel, NOW, |_| Some(kind)).unwrap();
             assert_eq!((id, format!("{:?}", read.unwrap())), (seed, said));
         }
     }
@@ -81,8 +81,8 @@ fn whatever_is_asked_and_answered_comes_back_equal() {
 
 #[test]
 fn the_answer_of_another_request_is_refused() {
-    let answer = joined(AnyAnswer::encode(Ok(AnyAnswer::LeaderEpochs(vec![Ok(1)])), ID));
-    let read = |kind| AnyAnswer::decode(answer.clone(), NOW, |_| kind);
+    let response = joined(AnyResponse::encode(Ok(AnyResponse::LeaderEpochs(vec![Ok(1)])), ID));
+    let read = |kind| AnyResponse::decode(response.clone(), NOW, |_| kind);
     assert!(read(Some(7)).unwrap().1.is_ok());
     assert_eq!(read(Some(8)).unwrap().1.unwrap_err().code, Code::InvalidRequest);
     assert!(read(None).is_err(), "nobody asked");

@@ -22,16 +22,16 @@ impl<B: IoBackend> ShardService<B> {
     async fn each<Q, A>(
         &self,
         requests: Vec<Q>,
-        answer: impl AsyncFn(Q) -> Result<A>,
+        handle: impl AsyncFn(Q) -> Result<A>,
     ) -> Result<Vec<Result<A>>> {
-        let mut answers = Vec::with_capacity(requests.len());
+        let mut responses = Vec::with_capacity(requests.len());
         for request in requests {
-            answers.push(answer(request).await);
-            if answers.len() % YIELD_EVERY == 0 {
+            responses.push(handle(request).await);
+            if responses.len() % YIELD_EVERY == 0 {
                 self.shard.backend().yield_now().await;
             }
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     pub(crate) async fn offsets_by_time(

@@ -3,7 +3,7 @@
 use crate::node::{Node, run};
 use crate::{PROMPT, SECOND};
 use bytes::Bytes;
-use flumen_cores::{AnyAnswer, AnyRequest, CreateTopic, LeaderEpochs, Message, NewProducer};
+use flumen_cores::{AnyRequest, AnyResponse, CreateTopic, LeaderEpochs, Message, NewProducer};
 use flumen_engine::Leadership;
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
@@ -38,8 +38,8 @@ impl Elsewhere {
     }
 
     /// An answer to what was asked last.
-    fn answer(&self, answer: AnyAnswer) -> Bytes {
-        AnyAnswer::encode(Ok(answer), self.asked.borrow().last().unwrap().0).concat().into()
+    fn response(&self, response: AnyResponse) -> Bytes {
+        AnyResponse::encode(Ok(response), self.asked.borrow().last().unwrap().0).concat().into()
     }
 }
 
@@ -68,12 +68,12 @@ fn what_may_have_been_done_is_only_asked_for_again_where_twice_is_the_same_as_on
         assert_eq!(there.asked.borrow().len(), 2, "both have left, in order");
         node.router.lose_node(THERE, true);
         assert_eq!(created.await.unwrap_err().code, Code::Timeout);
-        let answer = async {
+        let response = async {
             node.backend.sleep(SECOND).await;
-            let answer = there.answer(AnyAnswer::NewProducer(ProducerId(7)));
-            node.router.hear_answer(THERE, answer).unwrap();
+            let response = there.response(AnyResponse::NewProducer(ProducerId(7)));
+            node.router.receive_response(THERE, response).unwrap();
         };
-        assert_eq!(join2(producer, answer).await.0, Ok(ProducerId(7)));
+        assert_eq!(join2(producer, response).await.0, Ok(ProducerId(7)));
         let asked = there.asked.borrow();
         let creations = asked.iter().filter(|(_, one)| matches!(one, AnyRequest::CreateTopic(_))).count();
         assert_eq!((creations, asked.len()), (1, 3));
@@ -115,14 +115,14 @@ fn only_whoever_was_asked_answers_and_only_what_was_asked() {
         let there = Elsewhere::connect(&node);
         let ask = || node.router.call_node(THERE.0, THERE.1, LeaderEpochs(vec![RaftGroupId(17)]));
         let asked = ask();
-        let epochs = there.answer(AnyAnswer::LeaderEpochs(vec![Ok(3)]));
+        let epochs = there.response(AnyResponse::LeaderEpochs(vec![Ok(3)]));
         let stranger = (NodeId(3), ShardId(0));
-        assert!(node.router.hear_answer(stranger, epochs.clone()).is_err());
-        node.router.hear_answer(THERE, epochs.clone()).unwrap();
+        assert!(node.router.receive_response(stranger, epochs.clone()).is_err());
+        node.router.receive_response(THERE, epochs.clone()).unwrap();
         assert_eq!(asked.await, Ok(vec![Ok(3)]));
-        assert!(node.router.hear_answer(THERE, epochs).is_err(), "nobody waits for it any more");
+        assert!(node.router.receive_response(THERE, epochs).is_err(), "nobody waits for it any more");
         let asked = ask();
-        node.router.hear_answer(THERE, there.answer(AnyAnswer::Hurry(()))).unwrap();
+        node.router.receive_response(THERE, there.response(AnyResponse::Hurry(()))).unwrap();
         let refused: Result<_> = asked.await;
         assert_eq!(refused.unwrap_err().code, Code::InvalidRequest);
     });

@@ -217,10 +217,10 @@ fn whoever_knows_another_leader_is_told_whether_it_is_an_older_or_a_newer_one() 
             let ours = epoch(&node, shard, raft_group).await.unwrap();
             let known = [None, Some(ours), Some(ours - 1), Some(ours + 1)];
             let call = OffsetsByTime(known.map(|epoch| (raft_group, epoch, -1)).to_vec());
-            let answers = node.router.call(shard, call).await.unwrap();
+            let responses = node.router.call(shard, call).await.unwrap();
             // FENCED_LEADER_EPOCH and UNKNOWN_LEADER_EPOCH, whatever the API.
             let numbers: Vec<_> =
-                answers.into_iter().map(|one| one.err().map(|e| e.code.kafka_on(1))).collect();
+                responses.into_iter().map(|one| one.err().map(|e| e.code.kafka_on(1))).collect();
             assert_eq!(numbers, [None, None, Some(74), Some(75)]);
         }
     });

@@ -5,7 +5,7 @@ use super::node_client::{NodeClient, call_once, settings};
 use super::{cluster, recover};
 use crate::cli::cluster::{ClusterCommand, ReassignArgs, Wait};
 use crate::exit::Exit;
-use crate::print::{self, Form, progress, units};
+use crate::print::{self, OutputFormat, progress, units};
 use flumen_client::Servers;
 use flumen_model::cluster::{Order, Progress};
 use flumen_model::{Code, Error, Kind, NodeId, Result};
@@ -31,12 +31,12 @@ struct OperationResult {
 }
 
 /// `flumen cluster …`
-pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(command: &ClusterCommand, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let (operation, wait) = match command {
-        ClusterCommand::Status => return cluster::run(servers, form).map(|()| Exit::Ok),
-        ClusterCommand::Check(args) => return cluster::check(*args, servers, form),
+        ClusterCommand::Status => return cluster::run(servers, output).map(|()| Exit::Ok),
+        ClusterCommand::Check(args) => return cluster::check(*args, servers, output),
         ClusterCommand::Recover { lost, accept_loss } => {
-            return recover::run(servers, lost, *accept_loss, form).map(|()| Exit::Ok);
+            return recover::run(servers, lost, *accept_loss, output).map(|()| Exit::Ok);
         }
         ClusterCommand::Balance { stop, wait } => {
             (if *stop { Order::StopBalance } else { Order::Balance }, *wait)
@@ -60,7 +60,7 @@ pub(crate) fn run(command: &ClusterCommand, servers: &Servers, form: Form) -> Re
         leaders_left: last.leaders_astray,
         obstacles: last.obstacles.iter().map(|(_, why)| why.clone()).collect(),
     };
-    form.answer(&result, |result| {
+    output.print(&result, |result| {
         let head = if result.done { done(&operation, &last) } else { format!("under way: {}", left(&last)) };
         [&[head], &result.obstacles[..]].concat().join("\n") + "\n"
     });
@@ -166,7 +166,7 @@ fn call_any_node(nodes: &mut VecDeque<String>, operation: &Order) -> Result<Prog
                 nodes.rotate_left(1);
                 std::thread::sleep(LOOK_EVERY);
             }
-            answer => return answer.map(|reply| reply.progress),
+            response => return response.map(|reply| reply.progress),
         }
     }
 }

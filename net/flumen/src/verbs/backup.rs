@@ -4,7 +4,7 @@ use super::node_client::{self, NodeClient};
 use crate::cli::node::BackupArgs;
 use crate::exit::Exit;
 use crate::machine;
-use crate::print::{self, Form, progress, units};
+use crate::print::{self, OutputFormat, progress, units};
 use bytes::{Bytes, BytesMut};
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;
@@ -64,7 +64,7 @@ impl Remote {
                     }
                     std::thread::sleep(AGAIN_AFTER)
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -122,7 +122,7 @@ impl Original for Remote {
 }
 
 /// `flumen backup`
-pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(args: &BackupArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let (began, hello) = (Instant::now(), NodeClient::connect(servers)?.hello().clone());
     let mut remote = Remote {
         servers: servers.clone(),
@@ -161,7 +161,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Ex
         deleted: made.deleted.iter().cloned().collect(),
         ..copied
     };
-    form.answer(&copied, |it| {
+    output.print(&copied, |it| {
         format!(
             "{} has {} as of {}; {} copied, {} in {}\n",
             it.directory,
@@ -178,7 +178,7 @@ pub(crate) fn run(args: &BackupArgs, servers: &Servers, form: Form) -> Result<Ex
         ));
     }
     for (partition, error) in &made.missing {
-        print::complain(&format!("{partition} is not copied: {}", error.message));
+        print::report_error(&format!("{partition} is not copied: {}", error.message));
     }
     Ok(made.missing.first().map_or(Exit::Ok, |(_, error)| Exit::of(error)))
 }

@@ -4,7 +4,7 @@
 use crate::cli::node::{CheckArgs, FinalizeArgs, RepairArgs};
 use crate::exit::Exit;
 use crate::print::table::{Side, Table};
-use crate::print::{Form, note, units};
+use crate::print::{OutputFormat, note, units};
 use crate::{logging, machine};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Offset, Result, UnixMillis};
@@ -243,7 +243,7 @@ fn directory(path: &Path) -> Result<&Path> {
 }
 
 /// `flumen check`
-pub(crate) fn check(args: &CheckArgs, form: Form) -> Result<Exit> {
+pub(crate) fn check(args: &CheckArgs, output: OutputFormat) -> Result<Exit> {
     let path = directory(&args.directory)?;
     let report =
         flumen_node::check::check(machine::of_tool(true)?, path.to_path_buf(), Limits::production())?;
@@ -255,7 +255,7 @@ pub(crate) fn check(args: &CheckArgs, form: Form) -> Result<Exit> {
         ));
     }
     let found = Found::of(path, report);
-    form.answer(&found, Found::text);
+    output.print(&found, Found::text);
     Ok(if found.whole { Exit::Ok } else { Exit::Corrupt })
 }
 
@@ -288,7 +288,7 @@ impl Repaired {
 }
 
 /// `flumen repair`
-pub(crate) fn repair(args: &RepairArgs, form: Form) -> Result<Exit> {
+pub(crate) fn repair(args: &RepairArgs, output: OutputFormat) -> Result<Exit> {
     let path = directory(&args.directory)?;
     logging::start_default()?;
     let (mut accepted, mut all_lost) = (Vec::new(), Vec::new());
@@ -308,7 +308,7 @@ pub(crate) fn repair(args: &RepairArgs, form: Form) -> Result<Exit> {
         }));
     }
     let repaired = Repaired { directory: path.to_path_buf(), accepted, lost: all_lost };
-    form.answer(&repaired, Repaired::text);
+    output.print(&repaired, Repaired::text);
     Ok(Exit::Ok)
 }
 
@@ -320,10 +320,10 @@ struct Finalized {
 }
 
 /// `flumen finalize`
-pub(crate) fn finalize(args: &FinalizeArgs, form: Form) -> Result<()> {
+pub(crate) fn finalize(args: &FinalizeArgs, output: OutputFormat) -> Result<()> {
     let directory = directory(&args.directory)?.to_path_buf();
     let changed = flumen_node::finalize(machine::of_tool(false)?, directory.clone())?;
-    form.answer(&Finalized { directory, changed }, |done| {
+    output.print(&Finalized { directory, changed }, |done| {
         let what = match done.changed {
             true => "long runs are written once from the next start on; earlier versions no longer open it",
             false => "nothing to do: it has today's format",

@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::health::snapshot::{self, Cluster, Node};
 use crate::health::{self, Check, Verdict};
 use crate::print::table::{Side, Table};
-use crate::print::{Form, units};
+use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
 use serde::Serialize;
@@ -23,25 +23,25 @@ struct Status {
 }
 
 /// `flumen cluster status`
-pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let Some(cluster) = Cluster::gather(&of_shards(&mut NodeClient::connect(servers)?)?) else {
         let message = "this node is alone: `flumen status` shows what it does; start it with --peer, and \
                        others with --join";
         return Err(Error::new(Code::InvalidRequest, message));
     };
-    form.answer(&Status::of(cluster), Status::text);
+    output.print(&Status::of(cluster), Status::text);
     Ok(())
 }
 
 /// `flumen cluster check`
-pub(crate) fn check(args: CheckCluster, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn check(args: CheckCluster, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     if args.restart == Some(None) && servers.addresses().len() > 1 {
         let message = "with several servers, name the node to restart, as in `--restart 2`";
         return Err(Error::new(Code::InvalidRequest, message));
     }
     let question = args.restart.map_or(Check::Healthy, Check::Restart);
     let verdict = health::check(NodeClient::connect(servers)?.server(), question)?;
-    form.answer(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
+    output.print(&verdict, |Verdict { ok, node, problems, warnings, .. }| {
         let head = match (node, ok) {
             (None, true) => "the cluster is healthy".to_owned(),
             (None, false) => "the cluster is not healthy".to_owned(),

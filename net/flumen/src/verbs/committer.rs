@@ -98,12 +98,12 @@ impl OffsetCommitter {
     ) -> Result<T> {
         let began = Instant::now();
         loop {
-            let asked = match &mut self.node_client {
+            let result = match &mut self.node_client {
                 Some(node_client) => call(node_client),
                 None => NodeClient::connect(&self.servers)
                     .and_then(|node_client| call(self.node_client.insert(node_client))),
             };
-            match asked {
+            match result {
                 Err(error)
                     if matches!(error.kind(), Kind::Closed | Kind::Retry)
                         && began.elapsed() < patience(stop) =>
@@ -111,7 +111,7 @@ impl OffsetCommitter {
                     self.node_client = None;
                     std::thread::sleep(AGAIN_AFTER);
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }

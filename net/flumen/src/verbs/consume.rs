@@ -12,7 +12,7 @@ use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
-use crate::print::{self, Form};
+use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
 use bounds::{Bounds, Newest};
 use flumen_client::blocking::{Client, Subscriber};
@@ -68,7 +68,7 @@ struct Reading<'a> {
 }
 
 /// `flumen consume`
-pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let args =
         &ConsumeArgs { to_end: args.to_end || args.until.is_some() || args.last.is_some(), ..args.clone() };
     StallNotes::ExceptUnreachable.enable();
@@ -101,7 +101,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, form: Form) -> Result<E
         stop: &stop,
         subscriber: subscriber(args, &topics, &starts, servers)?,
         topics,
-        format: if form == Form::Json { &Format::Json } else { &args.format },
+        format: if output == OutputFormat::Json { &Format::Json } else { &args.format },
         out: Output::new(committer.is_none() && args.group.is_none()),
         next: committer.as_ref().map(|committer| committer.committed().clone()).unwrap_or_default(),
         committer,

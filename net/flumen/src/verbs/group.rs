@@ -4,7 +4,7 @@ use super::node_client::{NodeClient, now};
 use super::queue::is_queue;
 use crate::cli::topic::{GroupCommand, ResetOffsets};
 use crate::print::table::{Side, Table};
-use crate::print::{self, Form, escape, units};
+use crate::print::{self, OutputFormat, escape, units};
 use flumen_client::Servers;
 use flumen_engine::figures::unread;
 use flumen_model::batch::Batches;
@@ -90,18 +90,20 @@ struct Named {
 }
 
 /// `flumen subscription …`
-pub(crate) fn run(command: &GroupCommand, servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(command: &GroupCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     match command {
-        GroupCommand::List { long } => {
-            list(&mut node_client, *long || form == Form::Json || std::io::stdout().is_terminal(), form)
-        }
-        GroupCommand::Describe { name } => describe(&mut node_client, name, form),
-        GroupCommand::Reset(args) => reset(&mut node_client, args, form),
+        GroupCommand::List { long } => list(
+            &mut node_client,
+            *long || output == OutputFormat::Json || std::io::stdout().is_terminal(),
+            output,
+        ),
+        GroupCommand::Describe { name } => describe(&mut node_client, name, output),
+        GroupCommand::Reset(args) => reset(&mut node_client, args, output),
         GroupCommand::Delete { name } => {
             check_no_readers(&mut node_client, name)?;
             node_client.call(&DeleteSubscriptionRequest { subscription: name.clone() })?;
-            form.answer(&Named { name: name.clone() }, |it| {
+            output.print(&Named { name: name.clone() }, |it| {
                 format!("deleted subscription {}\n", escape::line(&it.name))
             });
             Ok(())
@@ -109,11 +111,11 @@ pub(crate) fn run(command: &GroupCommand, servers: &Servers, form: Form) -> Resu
     }
 }
 
-fn list(node_client: &mut NodeClient, is_long: bool, form: Form) -> Result<()> {
+fn list(node_client: &mut NodeClient, is_long: bool, output: OutputFormat) -> Result<()> {
     let mut list =
         List { subscriptions: node_client.call(&ListSubscriptionsRequest {})?.names, details: Vec::new() };
     if !is_long {
-        form.answer(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
+        output.print(&list, |list| list.subscriptions.iter().map(|name| format!("{name}\n")).collect());
         return Ok(());
     }
     let topics = node_client.topics()?;
@@ -154,7 +156,7 @@ fn list(node_client: &mut NodeClient, is_long: bool, form: Form) -> Result<()> {
             topics,
         });
     }
-    form.answer(&list, |_| table.to_string());
+    output.print(&list, |_| table.to_string());
     Ok(())
 }
 
@@ -218,7 +220,7 @@ fn known(node_client: &mut NodeClient, name: &str) -> Result<BTreeMap<RaftGroupI
     })
 }
 
-fn describe(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> {
+fn describe(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Result<()> {
     let committed_offsets = known(node_client, name)?;
     let topics = node_client.topics()?;
     let ReadersReply { members, readers, is_group } = readers(node_client, name)?;
@@ -245,7 +247,7 @@ fn describe(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> 
         members: members.iter().map(|(client, host)| format!("{client}@{host}")).collect(),
         readers,
     };
-    form.answer(&described, Described::text);
+    output.print(&described, Described::text);
     Ok(())
 }
 
@@ -362,7 +364,7 @@ fn behind(records: u64, seconds: f64) -> String {
     if records == 0 { "0 s".to_owned() } else { units::span(Duration::from_secs_f64(seconds)) }
 }
 
-fn reset(node_client: &mut NodeClient, args: &ResetOffsets, form: Form) -> Result<()> {
+fn reset(node_client: &mut NodeClient, args: &ResetOffsets, output: OutputFormat) -> Result<()> {
     let topics = match &args.topic {
         Some(topic) => {
             committed_offsets_or_new(node_client, &args.name)?;
@@ -415,7 +417,7 @@ fn reset(node_client: &mut NodeClient, args: &ResetOffsets, form: Form) -> Resul
             positions: committed_offsets,
         })?;
     }
-    form.answer(&moved, |moved| {
+    output.print(&moved, |moved| {
         let mut table =
             Table::new(&[("TOPIC", Side::Left), ("PARTITION", Side::Right), ("POSITION", Side::Right)]);
         for to in &moved.positions {

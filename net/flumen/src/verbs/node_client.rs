@@ -63,7 +63,7 @@ fn call_with_retries<R: Request>(connection: &mut RawConnection, request: &R) ->
                 }
                 std::thread::sleep(AGAIN_AFTER);
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::records::{Acks, Compression, ProduceArgs};
 use crate::cli::values::unescaped;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
-use crate::print::{self, Form, progress, units};
+use crate::print::{self, OutputFormat, progress, units};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{Header, NewRecord, ProducerSettings, Servers};
 use flumen_model::node::limits::{Limits, ORDINARY_BATCH_BYTES_MAX};
@@ -299,7 +299,7 @@ fn producer_settings(args: &ProduceArgs) -> ProducerSettings {
 }
 
 /// `flumen produce`
-pub(crate) fn run(args: &ProduceArgs, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(args: &ProduceArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     let mut input = Input::open(args.file.as_deref())?;
     let mut writing = Writing::open(args, servers)?;
@@ -317,8 +317,8 @@ pub(crate) fn run(args: &ProduceArgs, servers: &Servers, form: Form) -> Result<E
         seconds: took.as_secs_f64(),
     };
     print::note(&summary(&written, args.acks, took));
-    if form == Form::Json {
-        form.answer(&written, |_| String::new());
+    if output == OutputFormat::Json {
+        output.print(&written, |_| String::new());
     }
     match (writing.first_error, read) {
         (Some(error), _) | (None, Err(error)) => Err(error),

@@ -12,7 +12,7 @@ use crate::cli::values::OffsetSpec;
 use crate::exit::Exit;
 use crate::logging::StallNotes;
 use crate::print::table::{Side, Table};
-use crate::print::{Form, units};
+use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_client::blocking::{Admin, Client};
 use flumen_model::node::topic::DEAD_LETTERS_BEFORE;
@@ -28,14 +28,14 @@ struct PurgeResult {
 }
 
 /// Runs the verb.
-pub(crate) fn run(command: &QueueCommand, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(command: &QueueCommand, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     StallNotes::All.enable();
     match command {
-        QueueCommand::Take(args) => return worker::run(args, servers, form),
-        QueueCommand::Stats { name } => stats(servers, name.as_deref(), form)?,
-        QueueCommand::Dead { name } => return dead(name, servers, form),
-        QueueCommand::Redrive { name } => redrive::run(name, servers, form)?,
-        QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, form)?,
+        QueueCommand::Take(args) => return worker::run(args, servers, output),
+        QueueCommand::Stats { name } => stats(servers, name.as_deref(), output)?,
+        QueueCommand::Dead { name } => return dead(name, servers, output),
+        QueueCommand::Redrive { name } => redrive::run(name, servers, output)?,
+        QueueCommand::Purge { name } => purge(&mut NodeClient::connect(servers)?, name, output)?,
     }
     Ok(Exit::Ok)
 }
@@ -64,7 +64,7 @@ struct QueueStatsList {
     queues: Vec<QueueStats>,
 }
 
-fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
+fn stats(servers: &Servers, name: Option<&str>, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     let mut topics = match name {
         Some(name) => vec![node_client.topic(name)?],
@@ -79,8 +79,8 @@ fn stats(servers: &Servers, name: Option<&str>, form: Form) -> Result<()> {
         topics.iter().map(|topic| queue_stats(&mut admin, topic, now)).collect::<Result<_>>()?;
     let error = queues.iter().find_map(|queue| queue.error.clone());
     // The counts in JSON are numbers, which cannot say "unknown".
-    if error.is_none() || form != Form::Json {
-        form.answer(&QueueStatsList { queues }, table);
+    if error.is_none() || output != OutputFormat::Json {
+        output.print(&QueueStatsList { queues }, table);
     }
     error.map_or(Ok(()), Err)
 }
@@ -128,7 +128,7 @@ fn table(stats: &QueueStatsList) -> String {
 }
 
 /// Dead letters are an ordinary topic's records.
-fn dead(name: &str, servers: &Servers, form: Form) -> Result<Exit> {
+fn dead(name: &str, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let topic = format!("{DEAD_LETTERS_BEFORE}{name}");
     let mut node_client = NodeClient::connect(servers)?;
     let is_known = node_client.topics()?.iter().any(|known| known.name == topic);
@@ -138,10 +138,10 @@ fn dead(name: &str, servers: &Servers, form: Form) -> Result<Exit> {
     }
     let args =
         ConsumeArgs { topics: vec![topic], from: OffsetSpec::Start, to_end: true, ..ConsumeArgs::default() };
-    consume::run(&args, servers, form)
+    consume::run(&args, servers, output)
 }
 
-fn purge(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> {
+fn purge(node_client: &mut NodeClient, name: &str, output: OutputFormat) -> Result<()> {
     let topic = node_client.topic(name)?;
     if !is_queue(&topic) {
         let message =
@@ -163,6 +163,6 @@ fn purge(node_client: &mut NodeClient, name: &str, form: Form) -> Result<()> {
         records += log_start.0.saturating_sub(state.log_start.0);
     }
     let purged = PurgeResult { name: name.to_owned(), records };
-    form.answer(&purged, |it| format!("deleted {} of {}\n", units::counted(it.records, "record"), it.name));
+    output.print(&purged, |it| format!("deleted {} of {}\n", units::counted(it.records, "record"), it.name));
     Ok(())
 }

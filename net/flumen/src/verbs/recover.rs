@@ -2,7 +2,7 @@
 
 use super::node_client::{call_once, settings};
 use crate::print::table::{Side, Table};
-use crate::print::{self, Form, units};
+use crate::print::{self, OutputFormat, units};
 use flumen_client::{Servers, Settings};
 use flumen_model::cluster::Loss;
 use flumen_model::{Kind, NodeId, RaftGroupId, Result};
@@ -27,13 +27,18 @@ struct Row {
     certain: bool,
 }
 
-pub(super) fn run(servers: &Servers, lost: &[NodeId], accepts_loss: bool, form: Form) -> Result<()> {
+pub(super) fn run(
+    servers: &Servers,
+    lost: &[NodeId],
+    accepts_loss: bool,
+    output: OutputFormat,
+) -> Result<()> {
     let mut recovery = request_recovery(servers, lost, false)?;
     if accepts_loss {
         print::note(&recovery.table());
         recovery = request_recovery(servers, lost, true)?;
     }
-    form.answer(&recovery, |recovery| match recovery.done {
+    output.print(&recovery, |recovery| match recovery.done {
         true => "the cluster goes on without them, and makes new replicas where it can: see `flumen cluster \
                  status`\n"
             .to_owned(),
@@ -52,10 +57,10 @@ fn request_recovery(servers: &Servers, lost: &[NodeId], is_confirmed: bool) -> R
     loop {
         match call_once(servers.next().expect("there is a server to ask"), &request, &settings) {
             Err(error) if error.kind() == Kind::Closed && servers.peek().is_some() => {}
-            answer => {
+            response => {
                 return Ok(Recovery {
                     done: is_confirmed,
-                    losses: answer?.losses.iter().map(Row::of).collect(),
+                    losses: response?.losses.iter().map(Row::of).collect(),
                 });
             }
         }

@@ -4,7 +4,7 @@ use super::cluster::findings;
 use super::node_client::NodeClient;
 use crate::health::{snapshot, warnings};
 use crate::print::table::{Side, Table};
-use crate::print::{Form, units};
+use crate::print::{OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::{Code, Error, Result, ShardId};
 use flumen_wire::StatusRequest;
@@ -28,7 +28,7 @@ struct Status {
 }
 
 /// `flumen status`
-pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     let topics = node_client.topics()?;
     let shards = of_shards(&mut node_client)?;
@@ -43,7 +43,7 @@ pub(crate) fn run(servers: &Servers, form: Form) -> Result<()> {
         warnings: warnings::of_nodes(&[&shards]),
         shards,
     };
-    form.answer(&status, Status::text);
+    output.print(&status, Status::text);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use super::node_client::{self, NodeClient};
 use crate::cli::topic::{AlterTopic, CreateTopic, DeleteTopics, TopicCommand, TrimTopic};
 use crate::cli::values::pattern;
 use crate::print::table::{Side, Table};
-use crate::print::{self, Form, units};
+use crate::print::{self, OutputFormat, units};
 use flumen_client::Servers;
 use flumen_model::cluster::Order;
 use flumen_model::node::limits::{FUTURE_TIMESTAMP_MS, Limits};
@@ -129,25 +129,25 @@ struct Trimmed {
 }
 
 /// `flumen topic …`
-pub(crate) fn run(command: &TopicCommand, servers: &Servers, form: Form) -> Result<()> {
+pub(crate) fn run(command: &TopicCommand, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     match command {
-        TopicCommand::Create(args) => create(&mut node_client, args, form),
-        TopicCommand::List => list(&mut node_client, form),
-        TopicCommand::Describe { name } => describe(&mut node_client, name.as_ref(), form),
-        TopicCommand::Alter(args) => alter(&mut node_client, args, form),
-        TopicCommand::Trim(args) => trim(&mut node_client, args, form),
-        TopicCommand::Delete(args) => delete(&mut node_client, args, form),
+        TopicCommand::Create(args) => create(&mut node_client, args, output),
+        TopicCommand::List => list(&mut node_client, output),
+        TopicCommand::Describe { name } => describe(&mut node_client, name.as_ref(), output),
+        TopicCommand::Alter(args) => alter(&mut node_client, args, output),
+        TopicCommand::Trim(args) => trim(&mut node_client, args, output),
+        TopicCommand::Delete(args) => delete(&mut node_client, args, output),
     }
 }
 
-fn delete(node_client: &mut NodeClient, args: &DeleteTopics, form: Form) -> Result<()> {
+fn delete(node_client: &mut NodeClient, args: &DeleteTopics, output: OutputFormat) -> Result<()> {
     let deleted = |topic: &Named| format!("deleted {}\n", topic.name);
     if let [name] = &args.topics[..]
         && pattern(name, args.regex)?.is_none()
     {
         node_client.call(&DeleteTopicRequest { name: name.clone() })?;
-        form.answer(&Named { name: name.clone() }, deleted);
+        output.print(&Named { name: name.clone() }, deleted);
         return Ok(());
     }
     let topics: Vec<_> = node_client
@@ -157,7 +157,7 @@ fn delete(node_client: &mut NodeClient, args: &DeleteTopics, form: Form) -> Resu
         .collect();
     if !args.yes {
         topics.iter().for_each(|topic| print::note(&format!("  {}", topic.name)));
-        if !print::agrees(&format!(
+        if !print::confirm(&format!(
             "Delete {} with all records, for good?",
             units::counted(topics.len() as u64, "topic")
         )) {
@@ -171,11 +171,11 @@ fn delete(node_client: &mut NodeClient, args: &DeleteTopics, form: Form) -> Resu
     let ended = topics.into_iter().try_for_each(|topic| {
         node_client.call(&DeleteTopicRequest { name: topic.name.clone() }).map(|_| done.topics.push(topic))
     });
-    form.answer(&done, |done| done.topics.iter().map(deleted).collect());
+    output.print(&done, |done| done.topics.iter().map(deleted).collect());
     ended
 }
 
-fn create(node_client: &mut NodeClient, args: &CreateTopic, form: Form) -> Result<()> {
+fn create(node_client: &mut NodeClient, args: &CreateTopic, output: OutputFormat) -> Result<()> {
     let queue = args.queue.then(|| ("queue".to_owned(), "true".to_owned()));
     let set = args.set.iter().map(|pair| (pair.key.clone(), pair.value.clone()));
     let replicas = args.replicas.map(|replicas| ("replication.factor".to_owned(), replicas.to_string()));
@@ -191,13 +191,13 @@ fn create(node_client: &mut NodeClient, args: &CreateTopic, form: Form) -> Resul
         None => (node_client.call(&request)?.id.to_string(), request.partitions),
     };
     let created = Created { name: args.name.clone(), id, partitions };
-    form.answer(&created, |topic| {
+    output.print(&created, |topic| {
         format!("created {} with {}\n", topic.name, units::counted(topic.partitions.into(), "partition"))
     });
     Ok(())
 }
 
-fn alter(node_client: &mut NodeClient, args: &AlterTopic, form: Form) -> Result<()> {
+fn alter(node_client: &mut NodeClient, args: &AlterTopic, output: OutputFormat) -> Result<()> {
     node_client.call(&AlterTopicRequest { name: args.name.clone(), settings: args.changes() })?;
     if let Some(partitions) = args.partitions
         && node_client.topic(&args.name)?.partitions.len() != partitions as usize
@@ -215,21 +215,21 @@ fn alter(node_client: &mut NodeClient, args: &AlterTopic, form: Form) -> Result<
             args.wait,
         )?;
     }
-    form.answer(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
+    output.print(&Named { name: args.name.clone() }, |topic| format!("changed {}\n", topic.name));
     Ok(())
 }
 
-fn trim(node_client: &mut NodeClient, args: &TrimTopic, form: Form) -> Result<()> {
+fn trim(node_client: &mut NodeClient, args: &TrimTopic, output: OutputFormat) -> Result<()> {
     let topic = node_client.topic(&args.name)?;
     let partition = NodeClient::partition(&topic, args.partition)?;
     let request = TrimRequest { group: partition.group, before_offset: args.before };
     let log_start = node_client.call_shard(partition.shard, &request)?.log_start.0;
     let trimmed = Trimmed { name: args.name.clone(), partition: args.partition.0, log_start };
-    form.answer(&trimmed, |it| format!("{}/{} begins at offset {}\n", it.name, it.partition, it.log_start));
+    output.print(&trimmed, |it| format!("{}/{} begins at offset {}\n", it.name, it.partition, it.log_start));
     Ok(())
 }
 
-fn list(node_client: &mut NodeClient, form: Form) -> Result<()> {
+fn list(node_client: &mut NodeClient, output: OutputFormat) -> Result<()> {
     let topics = node_client.topics()?;
     let states = node_client.describe(topics.iter().flat_map(|topic| &topic.partitions))?;
     let listed = |topic: TopicMetadata| {
@@ -251,7 +251,7 @@ fn list(node_client: &mut NodeClient, form: Form) -> Result<()> {
         }
     };
     let list = List { topics: topics.into_iter().map(listed).collect() };
-    form.answer(&list, |list| {
+    output.print(&list, |list| {
         let mut table = Table::new(&[
             ("TOPIC", Side::Left),
             ("PARTITIONS", Side::Right),
@@ -276,7 +276,7 @@ fn list(node_client: &mut NodeClient, form: Form) -> Result<()> {
     Ok(())
 }
 
-fn describe(node_client: &mut NodeClient, name: Option<&String>, form: Form) -> Result<()> {
+fn describe(node_client: &mut NodeClient, name: Option<&String>, output: OutputFormat) -> Result<()> {
     let topics = match name {
         Some(name) => node_client.matching(std::slice::from_ref(name), false)?,
         None => node_client.topics()?,
@@ -284,8 +284,8 @@ fn describe(node_client: &mut NodeClient, name: Option<&String>, form: Form) -> 
     let all =
         List { topics: topics.iter().map(|topic| described(node_client, topic)).collect::<Result<_>>()? };
     match &all.topics[..] {
-        [only] if Some(&only.name) == name => form.answer(only, Described::text),
-        _ => form.answer(&all, |all| all.topics.iter().map(Described::text).collect::<Vec<_>>().join("\n")),
+        [only] if Some(&only.name) == name => output.print(only, Described::text),
+        _ => output.print(&all, |all| all.topics.iter().map(Described::text).collect::<Vec<_>>().join("\n")),
     }
     Ok(())
 }

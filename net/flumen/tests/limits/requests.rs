@@ -34,7 +34,7 @@ impl Client {
     fn call<R: Decodable>(&mut self, api: Api, version: i16, request: &impl Encodable) -> R {
         let (header, response) = self.exchange(api, version, request);
         assert!(response.len() <= RESPONSE_BYTES_MAX, "{api:?}: {} bytes", response.len());
-        client::read_answer(header, response).unwrap()
+        client::read_response(header, response).unwrap()
     }
 }
 
@@ -150,7 +150,10 @@ fn hundreds_of_thousands_of_unknown_names_are_all_answered() {
     let groups: Vec<_> = (0..COUNT).map(|number| GroupId(text(format!("{number:x}")))).collect();
     let request = DescribeGroupsRequest::default().with_groups(groups.clone());
     let (header, response) = client.exchange(Api::DescribeGroups, 6, &request);
-    assert_eq!(client::read_answer::<DescribeGroupsResponse>(header, response).unwrap().groups.len(), COUNT);
+    assert_eq!(
+        client::read_response::<DescribeGroupsResponse>(header, response).unwrap().groups.len(),
+        COUNT
+    );
     let deleted: DeleteGroupsResponse =
         client.call(Api::DeleteGroups, 2, &DeleteGroupsRequest::default().with_groups_names(groups));
     assert_eq!(deleted.results.iter().filter(|result| result.error_code != 0).count(), COUNT);

@@ -69,9 +69,9 @@ impl<B: IoBackend> Connection<B> {
     /// The answer to a version of `ApiVersions` that is newer than this node: in version 0, which everybody reads, with
     /// the table, so that the client asks again in a version that is in it (KIP-511).
     pub(crate) fn versions_unsupported(&self, header: Header) -> Result<Bytes> {
-        let answer =
+        let response =
             ApiVersionsResponse::default().with_error_code(codes::UNSUPPORTED_VERSION).with_api_keys(table());
-        encode_reply(header, &answer)
+        encode_reply(header, &response)
     }
 
     pub(super) fn describe_cluster(

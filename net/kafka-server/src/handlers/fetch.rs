@@ -155,12 +155,12 @@ impl<B: IoBackend> Connection<B> {
         let found = self.router().fetch(bounds, wanted).await;
         let brokers = OnceCell::new();
         for ((place, raft_group), part) in places.iter().flatten().zip(found.into_iter().flatten()) {
-            let mut answer = self.part_answer(part);
-            if answer.error != codes::NONE {
+            let mut response = self.part_answer(part);
+            if response.error != codes::NONE {
                 let brokers = brokers.get_or_init(|| self.brokers());
-                answer.leader = brokers.new_leader(*raft_group, answer.error);
+                response.leader = brokers.new_leader(*raft_group, response.error);
             }
-            fetched[*place] = answer;
+            fetched[*place] = response;
         }
         if places.len() > 1 {
             fit(fetched, line, bytes_max);

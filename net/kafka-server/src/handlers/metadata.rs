@@ -212,11 +212,11 @@ fn requested_name(requested: &MetadataRequestTopic) -> Option<&TopicName> {
 }
 
 fn refused(requested: MetadataRequestTopic, code: i16, version: i16) -> MetadataResponseTopic {
-    let answer = MetadataResponseTopic::default().with_error_code(code);
+    let response = MetadataResponseTopic::default().with_error_code(code);
     match requested_name(&requested) {
-        Some(_) => answer.with_name(requested.name),
+        Some(_) => response.with_name(requested.name),
         // Before version 12 an answer cannot be without a name.
-        None => answer.with_topic_id(requested.topic_id).with_name((version < 12).then(TopicName::default)),
+        None => response.with_topic_id(requested.topic_id).with_name((version < 12).then(TopicName::default)),
     }
 }
 

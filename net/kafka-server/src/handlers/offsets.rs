@@ -53,22 +53,22 @@ impl<B: IoBackend> Connection<B> {
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
-                let mut answer = ListOffsetsPartitionResponse::default()
+                let mut response = ListOffsetsPartitionResponse::default()
                     .with_partition_index(part.partition_index)
                     .with_timestamp(-1)
                     .with_offset(-1);
                 match self.locate(&topic.name, part.partition_index).and_then(|at| lookups.admit(at)) {
                     Ok(_) if !is_time(part.timestamp, version) => {
-                        answer.error_code = codes::UNSUPPORTED_VERSION;
+                        response.error_code = codes::UNSUPPORTED_VERSION;
                     }
                     Ok((shard, raft_group)) => {
                         let known = known_epoch(part.current_leader_epoch);
                         requested.push((shard, (raft_group, known, here(part.timestamp))));
                         times.push((part.timestamp, shard, raft_group));
                     }
-                    Err(code) => answer.error_code = code,
+                    Err(code) => response.error_code = code,
                 }
-                partitions.push(answer);
+                partitions.push(response);
             }
             topics
                 .push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
@@ -114,16 +114,16 @@ impl<B: IoBackend> Connection<B> {
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
-                let mut answer = EpochEndOffset::default().with_partition(part.partition);
+                let mut response = EpochEndOffset::default().with_partition(part.partition);
                 match self.locate(&topic.topic, part.partition).and_then(|at| lookups.admit(at)) {
                     Ok((shard, raft_group)) => {
                         // A negative one is later than any: there never was such a leader.
                         let epoch = part.leader_epoch as u32;
                         requested.push((shard, (raft_group, known_epoch(part.current_leader_epoch), epoch)));
                     }
-                    Err(code) => answer.error_code = code,
+                    Err(code) => response.error_code = code,
                 }
-                partitions.push(answer);
+                partitions.push(response);
             }
             let result = OffsetForLeaderTopicResult::default().with_topic(topic.topic);
             topics.push(result.with_partitions(partitions));

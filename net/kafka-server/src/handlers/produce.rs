@@ -50,7 +50,7 @@ impl<B: IoBackend> Connection<B> {
         let (since, bytes) = (self.server.backend().now(), body.len());
         let request = ProduceRequest::read(header, body)?;
         let (acks, overhead) = (acks_of(request.acks), overhead(&request));
-        let (mut answer, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
+        let (mut response, loads) = self.sort(header.version, request, acks.as_ref().err()).await;
         // Taken only now, so that a batch that is slow to validate holds up no other append.
         let share = self.server.budgets().appends.take(bytes + overhead).await;
         drop(received);
@@ -80,7 +80,7 @@ impl<B: IoBackend> Connection<B> {
                     Err(error) => vec![Err(error); places.len()],
                 };
                 for ((topic, partition, raft_group), result) in places.into_iter().zip(results) {
-                    let part = &mut answer[topic].1[partition];
+                    let part = &mut response[topic].1[partition];
                     if let Err(error) = &result {
                         this.figures().refused(error);
                     }
@@ -92,20 +92,20 @@ impl<B: IoBackend> Connection<B> {
                 }
             }
             drop(share);
-            let failed = answer.iter().flat_map(|(_, parts)| parts).any(|part| part.error != 0);
+            let failed = response.iter().flat_map(|(_, parts)| parts).any(|part| part.error != 0);
             match slot {
                 Some(slot) => {
-                    let leaders = answer.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader);
+                    let leaders = response.iter().flat_map(|(_, parts)| parts).filter_map(|part| part.leader);
                     let endpoints = brokers.get().map(|brokers| brokers.endpoints(leaders));
-                    let answer = vec![encode_reply(header, &answer, &endpoints.unwrap_or_default())];
+                    let response = vec![encode_reply(header, &response, &endpoints.unwrap_or_default())];
                     if failed {
-                        this.answer(slot, answer);
+                        this.respond(slot, response);
                     } else {
                         let figures = this.figures();
                         figures.appended(this.server.backend().now().since(since));
                         figures.staged(Stage::Accept, accepted.since(since));
                         figures.staged(Stage::Commit, durable.since(accepted));
-                        this.answer_append(slot, answer, durable);
+                        this.respond_to_produce(slot, response, durable);
                     }
                 }
                 None => {
@@ -129,7 +129,7 @@ impl<B: IoBackend> Connection<B> {
         all: Option<&Produced>,
     ) -> (Answer, BTreeMap<ShardId, Load>) {
         let mut loads: BTreeMap<ShardId, Load> = BTreeMap::new();
-        let mut answer = Answer::with_capacity(request.topics.len());
+        let mut response = Answer::with_capacity(request.topics.len());
         for (at, requested) in request.topics.into_iter().enumerate() {
             let topic = self.topic(&requested.topic);
             let mut parts = Vec::with_capacity(requested.partitions.len());
@@ -157,9 +157,9 @@ impl<B: IoBackend> Connection<B> {
                     }
                 });
             }
-            answer.push((requested.topic, parts));
+            response.push((requested.topic, parts));
         }
-        (answer, loads)
+        (response, loads)
     }
 
     /// What this protocol asks of a batch beside what the log does, which judges everything else. The base offset is the

@@ -112,7 +112,7 @@ impl<B: IoBackend> Connection<B> {
         // Of two entries for one partition the later counts.
         let (mut planned, mut response_indexes) = (BTreeMap::new(), Vec::new());
         for topic in &request.topics {
-            let mut answers = Vec::with_capacity(topic.partitions.len());
+            let mut responses = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
                 let mut answer = ReassignablePartitionResponse::default()
                     .with_partition_index(requested.partition_index)
@@ -123,7 +123,7 @@ impl<B: IoBackend> Connection<B> {
                 }) {
                     Ok(Some((raft_group, brokers))) => {
                         planned.insert(raft_group, brokers);
-                        response_indexes.push((raft_group, response.responses.len(), answers.len()));
+                        response_indexes.push((raft_group, response.responses.len(), responses.len()));
                     }
                     Ok(None) => {}
                     Err((code, why)) => {
@@ -131,11 +131,11 @@ impl<B: IoBackend> Connection<B> {
                             (code, Some(StrBytes::from_static_str(why)));
                     }
                 }
-                answers.push(answer);
-                self.pace(answers.len()).await;
+                responses.push(answer);
+                self.pace(responses.len()).await;
             }
             response.responses.push(
-                ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(answers),
+                ReassignableTopicResponse::default().with_name(topic.name.clone()).with_partitions(responses),
             );
         }
         if planned.is_empty() {
@@ -315,9 +315,11 @@ impl<B: IoBackend> Connection<B> {
         let requested = by_leader.into_iter().map(|((node, shard), raft_groups)| {
             (self.router().call_node(node, shard, Elect(raft_groups.clone())), raft_groups)
         });
-        for (answer, raft_groups) in requested.collect::<Vec<_>>() {
-            for (raft_group, _) in
-                raft_groups.iter().zip(answer.await.unwrap_or_default()).filter(|(_, result)| result.is_ok())
+        for (response, raft_groups) in requested.collect::<Vec<_>>() {
+            for (raft_group, _) in raft_groups
+                .iter()
+                .zip(response.await.unwrap_or_default())
+                .filter(|(_, result)| result.is_ok())
             {
                 refused.remove(raft_group);
             }

@@ -37,7 +37,7 @@ impl<B: IoBackend> Connection<B> {
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for part in topic.partitions {
-                let mut answer = DeleteRecordsPartitionResult::default()
+                let mut response = DeleteRecordsPartitionResult::default()
                     .with_partition_index(part.partition_index)
                     .with_low_watermark(-1);
                 let before = match part.offset {
@@ -46,10 +46,10 @@ impl<B: IoBackend> Connection<B> {
                 };
                 match (self.locate(&topic.name, part.partition_index), before) {
                     (Ok((shard, raft_group)), Ok(before)) => requested.push((shard, (raft_group, before))),
-                    (Ok(_), Err(_)) => answer.error_code = Code::OffsetOutOfRange.kafka(),
-                    (Err(code), _) => answer.error_code = code,
+                    (Ok(_), Err(_)) => response.error_code = Code::OffsetOutOfRange.kafka(),
+                    (Err(code), _) => response.error_code = code,
                 }
-                partitions.push(answer);
+                partitions.push(response);
             }
             topics
                 .push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));

@@ -255,10 +255,10 @@ fn or_new(group: Result<ShareGroup>) -> Result<ShareGroup> {
 }
 
 /// What passes is said of the whole group: only then admin clients ask again.
-fn all_led<T>(answers: BTreeMap<RaftGroupId, Result<T>>) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
-    let mut errors = answers.values().filter_map(|answer| answer.as_ref().err());
+fn all_led<T>(responses: BTreeMap<RaftGroupId, Result<T>>) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
+    let mut errors = responses.values().filter_map(|response| response.as_ref().err());
     let passing = errors.find(|error| matches!(error.code.kind(), Kind::Retry | Kind::NotLeader)).cloned();
-    passing.map_or(Ok(answers), Err)
+    passing.map_or(Ok(responses), Err)
 }
 
 fn raft_group_of(view: &MetadataView, topic: &str, number: i32) -> Result<RaftGroupId> {

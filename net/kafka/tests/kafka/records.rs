@@ -22,12 +22,12 @@ fn named(version: i16) -> TopicRef {
 }
 
 /// Takes the answer's header off.
-fn without_header(header: Header, mut answer: Bytes) -> Bytes {
-    assert_eq!(answer.get_i32(), header.correlation);
+fn without_header(header: Header, mut response: Bytes) -> Bytes {
+    assert_eq!(response.get_i32(), header.correlation);
     if header.api.is_flexible(header.version) {
-        assert_eq!(answer.get_u8(), 0, "no tagged fields");
+        assert_eq!(response.get_u8(), 0, "no tagged fields");
     }
-    answer
+    response
 }
 
 #[test]
@@ -65,10 +65,10 @@ fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
             leader: None,
         };
         let moved = Produced { leader: Some(LEADER), ..part.clone() };
-        let answer = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT]);
-        let mut answer = without_header(header, answer);
-        let read = ProduceResponse::decode(&mut answer, version).unwrap();
-        assert!(answer.is_empty(), "{version}");
+        let response = encode_reply(header, &[(named(version), vec![moved, part])], &[ENDPOINT]);
+        let mut response = without_header(header, response);
+        let read = ProduceResponse::decode(&mut response, version).unwrap();
+        assert!(response.is_empty(), "{version}");
         let part = &read.responses[0].partition_responses[1];
         assert_eq!((part.index, part.error_code, part.base_offset), (3, 10, 77));
         assert_eq!(part.log_append_time_ms, 1_700_000_000_000);
@@ -110,9 +110,9 @@ fn the_answer_to_a_fetch_is_read_by_clients_and_holds_the_logs_own_bytes() {
         reply.end_topic();
         let slices = reply.finish(&[ENDPOINT]);
         assert_eq!(slices.iter().filter(|slice| slice.as_ptr() == run.as_ptr()).count(), 2, "not copied");
-        let mut answer = without_header(header, slices.concat().into());
-        let read = FetchResponse::decode(&mut answer, version).unwrap();
-        assert!(answer.is_empty(), "{version}");
+        let mut response = without_header(header, slices.concat().into());
+        let read = FetchResponse::decode(&mut response, version).unwrap();
+        assert!(response.is_empty(), "{version}");
         let parts = &read.responses[0].partitions;
         assert_eq!(parts[0].records.as_ref().unwrap()[..], [7; 600]);
         assert_eq!((parts[0].high_watermark, parts[0].last_stable_offset), (90, 90));

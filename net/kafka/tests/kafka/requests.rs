@@ -48,8 +48,8 @@ fn a_newer_api_versions_is_told_apart_and_anything_else_unknown_is_refused() {
 #[test]
 fn the_answer_to_api_versions_has_the_header_that_every_client_can_read() {
     let header = |api, version| Header { api, version, correlation: 7 };
-    let answer = encode_reply(header(Api::ApiVersions, 4), &ApiVersionsResponse::default()).unwrap();
-    assert_eq!(answer[..6], [0, 0, 0, 7, 0, 0], "no tagged fields between correlation and error");
+    let response = encode_reply(header(Api::ApiVersions, 4), &ApiVersionsResponse::default()).unwrap();
+    assert_eq!(response[..6], [0, 0, 0, 7, 0, 0], "no tagged fields between correlation and error");
 }
 
 #[test]

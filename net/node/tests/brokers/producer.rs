@@ -87,7 +87,7 @@ impl Producer {
             let Ok(Some(answer)) = timeout(&three.backend, SECOND, client.answer()).await else { return };
             let number = self.acked.get();
             let header = Header { api: Api::Produce, version: PRODUCE, correlation: number as i32 };
-            let answer: ProduceResponse = client::read_answer(header, answer).unwrap();
+            let answer: ProduceResponse = client::read_response(header, answer).unwrap();
             let part = &answer.responses[0].partition_responses[0];
             match part.error_code {
                 0 => assert_eq!(part.base_offset, number as i64, "a batch has the place that it got first"),

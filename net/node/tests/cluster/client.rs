@@ -35,9 +35,9 @@ impl Client {
         self.stream.write(vec![client::request(header, "test", request).into()]).await.0.ok()?;
         loop {
             let mut received = self.received.take();
-            if let Some(answer) = client::next_answer(&mut received) {
+            if let Some(answer) = client::next_response(&mut received) {
                 self.received.replace(received);
-                return Some(client::read_answer(header, answer).unwrap());
+                return Some(client::read_response(header, answer).unwrap());
             }
             received.reserve(64 * 1024);
             let (read, buf) = self.stream.read(received).await;

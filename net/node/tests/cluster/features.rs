@@ -33,7 +33,7 @@ impl Audience for Ears {
     }
 
     fn answered(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
-        self.0.upgrade().map_or(Ok(()), |router| router.hear_answer((node, shard), parcel))
+        self.0.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), parcel))
     }
 }
 

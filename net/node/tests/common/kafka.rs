@@ -48,7 +48,7 @@ impl KafkaClient {
     pub async fn answer(&self) -> Option<Bytes> {
         loop {
             let mut received = self.received.take();
-            let answer = client::next_answer(&mut received);
+            let answer = client::next_response(&mut received);
             if answer.is_some() {
                 self.received.replace(received);
                 return answer;
@@ -66,7 +66,7 @@ impl KafkaClient {
     pub async fn try_ask<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> Option<A> {
         let header = Header { api, version, correlation: 7 };
         self.send(client::request(header, "test", request)).await;
-        Some(client::read_answer(header, self.answer().await?).unwrap())
+        Some(client::read_response(header, self.answer().await?).unwrap())
     }
 
     pub async fn ask_in<A: Decodable>(&self, api: Api, version: i16, request: &impl Encodable) -> A {

@@ -87,7 +87,7 @@ impl Client {
         self.0.send(client::request(header, "test", &request)).await;
         let answer = self.0.answer().await.expect("the connection lives");
         let bytes = answer.len();
-        let answer: FetchResponse = client::read_answer(header, answer).unwrap();
+        let answer: FetchResponse = client::read_response(header, answer).unwrap();
         assert_eq!(answer.error_code, 0);
         let parts = answer.responses.into_iter().flat_map(|topic| topic.partitions).map(|part| Part {
             number: part.partition_index,

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::mem::{MemBackend, MemStream};
 use flumen_io::{IoBackend, Read, Stream};
-use flumen_kafka::client::{Decodable, Encodable, frame, next_answer, read_answer, request};
+use flumen_kafka::client::{Decodable, Encodable, frame, next_response, read_response, request};
 use flumen_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use flumen_kafka::{Api, Header, StrBytes, codes};
 use std::net::SocketAddr;
@@ -188,8 +188,8 @@ impl Link {
     /// The network loses bytes and changes none: nonsense from a node is a bug of the node's.
     async fn response<A: Decodable>(&mut self, header: Header) -> Result<A, Broken> {
         loop {
-            if let Some(response) = next_answer(&mut self.received) {
-                let read = read_answer(header, response);
+            if let Some(response) = next_response(&mut self.received) {
+                let read = read_response(header, response);
                 return Ok(read.unwrap_or_else(|error| panic!("a Kafka client cannot read on: {error}")));
             }
             let mut received = std::mem::take(&mut self.received);

@@ -12,7 +12,7 @@ use flumen_model::Mono;
 
 impl ConsumerGroup {
     /// Answers a member's call, if the target that it needs is durable.
-    pub(super) fn answer(&mut self, turn: &mut Turn<'_>, id: &str) {
+    pub(super) fn respond(&mut self, turn: &mut Turn<'_>, id: &str) {
         let target = self.assignment_epoch;
         let Some(member) = self.members.get_mut(id) else { return };
         let Some(waiting) = member.waiting.take_if(|waiting| waiting.epoch <= target) else { return };

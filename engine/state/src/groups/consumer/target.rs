@@ -159,7 +159,7 @@ impl ConsumerGroup {
         }
         let waiting = self.members.iter().filter(|(_, member)| member.waiting.is_some());
         let waiting: Vec<Box<str>> = waiting.map(|(id, _)| id.clone()).collect();
-        waiting.iter().for_each(|id| self.answer(turn, id));
+        waiting.iter().for_each(|id| self.respond(turn, id));
     }
 
     /// The old target holds. Whoever waits for the new one is told why there is none; a new member is none yet. Where only room
@@ -181,7 +181,7 @@ impl ConsumerGroup {
             }
         }
         refused.iter().for_each(|id| self.remove(turn, id));
-        go_on.iter().for_each(|id| self.answer(turn, id));
+        go_on.iter().for_each(|id| self.respond(turn, id));
     }
 }
 

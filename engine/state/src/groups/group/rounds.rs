@@ -99,7 +99,7 @@ impl Group {
     /// Begins a rebalance: everybody must join again.
     fn prepare(&mut self, turn: &mut Turn<'_>) {
         if matches!(self.phase, Phase::Completing { .. }) {
-            self.answer_syncs(turn, Err(rebalancing()));
+            self.respond_to_syncs(turn, Err(rebalancing()));
         }
         self.sync_until = None;
         self.members.values_mut().for_each(|member| member.owes_sync = false);
@@ -239,7 +239,7 @@ impl Group {
                 match result {
                     Ok(()) => {
                         self.phase = Phase::Stable;
-                        self.answer_syncs(turn, Ok(()));
+                        self.respond_to_syncs(turn, Ok(()));
                     }
                     Err(error) => self.fail(turn, &error),
                 }
@@ -248,13 +248,13 @@ impl Group {
                 let Some(of) = self.members.get_mut(&member) else { return };
                 let Some(call) = of.joining.take() else { return };
                 of.renew(turn.now);
-                let answer = result.map(|()| {
+                let response = result.map(|()| {
                     // Older clients are told the old leader: so nobody takes itself for one and assigns anew.
                     let leader = if may_skip { &self.leader } else { &leader };
                     let skip = may_skip && *self.leader == *member;
                     Join::Joined(self.joined(&member, leader, skip))
                 });
-                turn.joined(call, answer);
+                turn.joined(call, response);
             }
             // Else its members would be there again after a restart.
             (Why::Emptied, Phase::Empty) if result.is_err() => {
@@ -267,11 +267,11 @@ impl Group {
 
     /// The generation's assignment cannot be kept: nobody gets one, and everybody must join again.
     fn fail(&mut self, turn: &mut Turn<'_>, error: &Error) {
-        self.answer_syncs(turn, Err(error.clone()));
+        self.respond_to_syncs(turn, Err(error.clone()));
         self.prepare(turn);
     }
 
-    fn answer_syncs(&mut self, turn: &mut Turn<'_>, result: Result<()>) {
+    fn respond_to_syncs(&mut self, turn: &mut Turn<'_>, result: Result<()>) {
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
             if result.is_err() {

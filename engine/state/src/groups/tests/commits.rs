@@ -90,9 +90,9 @@ fn a_group_with_members_is_not_deleted_nor_its_positions_in_what_it_reads() {
     let topics = || ["orders", "others"].into_iter();
     let (_, ids) = node.form(1);
     assert_eq!(node.coordinator.check_delete("g").expect_err("it has members").code, Code::GroupNotEmpty);
-    let answers = node.coordinator.check_forget("g", topics()).expect("a consumer's");
-    assert_eq!(answers[0].as_ref().expect_err("it reads that").code, Code::GroupSubscribed);
-    assert_eq!(answers[1], Ok(()));
+    let responses = node.coordinator.check_forget("g", topics()).expect("a consumer's");
+    assert_eq!(responses[0].as_ref().expect_err("it reads that").code, Code::GroupSubscribed);
+    assert_eq!(responses[1], Ok(()));
     node.leave(&ids[0], None).expect("it is there");
     assert_eq!(node.coordinator.check_delete("g"), Ok(()));
     assert_eq!(node.coordinator.check_forget("g", topics()), Ok(vec![Ok(()), Ok(())]));
@@ -113,8 +113,8 @@ fn nobody_knows_what_members_that_are_no_consumers_read() {
     let topics = || ["orders"].into_iter();
     let refused = node.coordinator.check_forget("connect", topics()).expect_err("not at all");
     assert_eq!(refused.code, Code::GroupNotEmpty);
-    let answers = node.coordinator.check_forget("consumer", topics()).expect("a consumer's");
-    assert_eq!(answers[0].as_ref().expect_err("it may read that").code, Code::GroupSubscribed);
+    let responses = node.coordinator.check_forget("consumer", topics()).expect("a consumer's");
+    assert_eq!(responses[0].as_ref().expect_err("it may read that").code, Code::GroupSubscribed);
 }
 
 #[test]

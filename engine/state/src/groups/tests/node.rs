@@ -149,9 +149,9 @@ impl Node {
 
     pub(super) fn leave(&mut self, member: &str, instance: Option<&str>) -> Result<()> {
         let members = vec![Leave { member: member.into(), instance: instance.map(Into::into) }];
-        let answers = self.coordinator.leave(self.now, LeaveGroup { group: "g".into(), members });
+        let responses = self.coordinator.leave(self.now, LeaveGroup { group: "g".into(), members });
         self.work();
-        answers.and_then(|mut answers| answers.remove(0))
+        responses.and_then(|mut responses| responses.remove(0))
     }
 
     /// Takes in answers and makes commits durable, until nothing more follows.
@@ -159,9 +159,9 @@ impl Node {
         loop {
             for effect in self.coordinator.take_effects() {
                 let known = match effect {
-                    Effect::Joined(call, answer) => self.joins.insert(call, answer).map(|_| ()),
-                    Effect::Synced(call, answer) => self.syncs.insert(call, answer).map(|_| ()),
-                    Effect::Heard(call, answer) => self.heard.insert(call, answer).map(|_| ()),
+                    Effect::Joined(call, response) => self.joins.insert(call, response).map(|_| ()),
+                    Effect::Synced(call, response) => self.syncs.insert(call, response).map(|_| ()),
+                    Effect::Heard(call, response) => self.heard.insert(call, response).map(|_| ()),
                     Effect::Store { group, generation, why } => {
                         self.writes.push(Write { group, generation, why });
                         None
@@ -223,8 +223,8 @@ impl Node {
 
     /// What a member was assigned, or the code of the refusal.
     pub(super) fn synced(&self, call: Call) -> std::result::Result<&str, Code> {
-        let answer = self.syncs[&call].as_ref().map_err(|error| error.code)?;
-        Ok(std::str::from_utf8(&answer.assignment).expect("tests assign text"))
+        let response = self.syncs[&call].as_ref().map_err(|error| error.code)?;
+        Ok(std::str::from_utf8(&response.assignment).expect("tests assign text"))
     }
 
     /// Syncs all members of a generation, the leader with an assignment for each: its own id.

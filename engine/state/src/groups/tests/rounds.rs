@@ -118,8 +118,8 @@ fn a_follower_that_joins_again_unchanged_rebalances_nobody() {
     let follower = ids.iter().find(|id| **id != node.leader()).cloned().expect("one follows");
     let again = node.join(consumer(&follower));
     assert_eq!((node.joined(again).generation, node.status()), (generation, GroupStatus::Stable));
-    let answer = node.sync(sync(&node.joined(again)));
-    assert_eq!(node.synced(answer), Ok(&*follower), "and its assignment is the same");
+    let response = node.sync(sync(&node.joined(again)));
+    assert_eq!(node.synced(response), Ok(&*follower), "and its assignment is the same");
     node.join(JoinGroup { protocols: protocols(&["range", "sticky"]), ..consumer(&follower) });
     assert_eq!(node.status(), GroupStatus::PreparingRebalance, "changed, it does");
 }
@@ -169,8 +169,8 @@ fn who_does_not_join_in_time_is_dropped() {
     let second = node.join(consumer(""));
     for _ in 0..REBALANCE_MS / 5_000 {
         assert!(!node.joins.contains_key(&first), "the other one lives: it is waited for");
-        let answer = node.heartbeat(&ids[1], generation);
-        assert_eq!(answer.expect_err("it must join").code, Code::RebalanceInProgress);
+        let response = node.heartbeat(&ids[1], generation);
+        assert_eq!(response.expect_err("it must join").code, Code::RebalanceInProgress);
         node.pass(5_000);
     }
     assert_eq!(node.joined(first).generation, generation + 1);
@@ -302,5 +302,5 @@ fn what_members_say_is_bounded_in_all() {
     }
     node.join(said("h", 300));
     node.pass(FIRST_MS);
-    assert_eq!(node.joins.values().filter(|answer| answer.is_ok()).count(), 2);
+    assert_eq!(node.joins.values().filter(|response| response.is_ok()).count(), 2);
 }

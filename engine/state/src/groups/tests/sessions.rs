@@ -24,9 +24,9 @@ fn a_member_that_is_not_heard_of_is_dropped_and_the_others_share_anew() {
     let (generation, ids) = node.form(2);
     for _ in 0..3 {
         node.pass(SESSION_MS / 2);
-        let answer = node.heartbeat(&ids[0], generation);
+        let response = node.heartbeat(&ids[0], generation);
         if node.status() == GroupStatus::PreparingRebalance {
-            assert_eq!(answer.expect_err("a round").code, Code::RebalanceInProgress);
+            assert_eq!(response.expect_err("a round").code, Code::RebalanceInProgress);
         }
     }
     assert_eq!(node.status(), GroupStatus::PreparingRebalance);
@@ -39,7 +39,7 @@ fn a_member_that_is_not_heard_of_is_dropped_and_the_others_share_anew() {
 fn a_heartbeat_of_another_generation_or_of_nobody_is_refused() {
     let mut node = Node::new();
     let (generation, ids) = node.form(1);
-    let code = |answer: flumen_model::Result<()>| answer.expect_err("refused").code;
+    let code = |response: flumen_model::Result<()>| response.expect_err("refused").code;
     assert_eq!(code(node.heartbeat(&ids[0], generation - 1)), Code::IllegalGeneration);
     assert_eq!(code(node.heartbeat("x", generation)), Code::UnknownMember);
     assert_eq!(node.heartbeat(&ids[0], generation), Ok(()));
@@ -118,8 +118,8 @@ fn a_restart_of_the_node_costs_no_rebalance_if_members_come_back_in_time() {
     assert_eq!(node.heartbeat(&ids[0], generation), Ok(()));
     assert_eq!(node.heartbeat(&ids[1], generation), Ok(()));
     let call = node.join(consumer(&ids[1]));
-    let answer = node.sync(SyncGroup { protocol: None, ..sync(&node.joined(call)) });
-    assert_eq!(node.synced(answer), Ok(&*ids[1]), "the assignment is the one before the crash");
+    let response = node.sync(SyncGroup { protocol: None, ..sync(&node.joined(call)) });
+    assert_eq!(node.synced(response), Ok(&*ids[1]), "the assignment is the one before the crash");
     assert_eq!(node.status(), GroupStatus::Stable);
     node.pass(SESSION_MS - 1);
     let _ = node.heartbeat(&ids[0], generation);

@@ -25,8 +25,8 @@ fn a_static_member_that_comes_back_gets_its_assignment_and_rebalances_nobody() {
     let joined = node.joined(back);
     assert_eq!((joined.generation, &*joined.leader, joined.skip_assignment), (1, &*leader, false));
     assert_ne!(&*joined.member, &*old);
-    let answer = node.sync(SyncGroup { instance: Some("worker".into()), ..sync(&joined) });
-    assert_eq!(node.synced(answer), Ok(&*old), "what the old id was assigned");
+    let response = node.sync(SyncGroup { instance: Some("worker".into()), ..sync(&joined) });
+    assert_eq!(node.synced(response), Ok(&*old), "what the old id was assigned");
     assert_eq!((node.status(), node.heartbeat(&leader, 1)), (GroupStatus::Stable, Ok(())));
 }
 
@@ -37,8 +37,8 @@ fn the_old_id_of_a_static_member_is_fenced() {
     node.join(static_consumer("", "worker"));
     let (group, instance) = ("g".to_string(), Some("worker".to_string()));
     let heartbeat = Heartbeat { group, generation: 1, member: old.clone(), instance };
-    let answer = node.coordinator.heartbeat(node.now, &heartbeat);
-    assert_eq!(answer.expect_err("fenced").code, Code::FencedInstance);
+    let response = node.coordinator.heartbeat(node.now, &heartbeat);
+    assert_eq!(response.expect_err("fenced").code, Code::FencedInstance);
     let join = node.join(static_consumer(&old, "worker"));
     assert_eq!(node.refused_join(join), Code::FencedInstance);
     assert_eq!(node.leave(&old, Some("worker")).expect_err("fenced").code, Code::FencedInstance);
@@ -120,6 +120,6 @@ fn a_static_member_comes_back_after_a_restart_of_the_node() {
     let (_, old) = group(&mut node);
     node.restart(settings());
     let back = node.join(static_consumer("", "worker"));
-    let answer = node.sync(sync(&node.joined(back)));
-    assert_eq!((node.synced(answer), node.status()), (Ok(&*old), GroupStatus::Stable));
+    let response = node.sync(sync(&node.joined(back)));
+    assert_eq!((node.synced(response), node.status()), (Ok(&*old), GroupStatus::Stable));
 }

@@ -4,7 +4,7 @@
 //! append the jobs under that number, delete the letters. A run that finds an unfinished transfer repeats its append, which the
 //! partition ignores if it has the batch already.
 
-use crate::print::{self, Form, units};
+use crate::print::{self, OutputFormat, units};
 use crate::verbs::node_client::{NodeClient, connect_for, now, settings};
 use bytes::Bytes;
 use flumen_client::Servers;
@@ -71,7 +71,7 @@ struct Redrive {
 }
 
 /// Runs the subcommand.
-pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
+pub(super) fn run(name: &str, servers: &Servers, output: OutputFormat) -> Result<()> {
     let mut node_client = NodeClient::connect(servers)?;
     let queue = node_client.topic(name)?;
     if !super::is_queue(&queue) {
@@ -86,7 +86,7 @@ pub(super) fn run(name: &str, servers: &Servers, form: Form) -> Result<()> {
         Err(error) => return Err(error),
     };
     let text = |_: &Summary<'_>| format!("moved {} back to {name}\n", units::counted(records, "dead letter"));
-    form.answer(&Summary { name, records }, text);
+    output.print(&Summary { name, records }, text);
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use super::shell;
 use crate::cli::queue::WorkerArgs;
 use crate::exit::Exit;
-use crate::print::{self, Form};
+use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
 use crate::verbs::format::Format;
 use crate::verbs::node_client::{NodeClient, settings};
@@ -21,7 +21,7 @@ const WAIT: Duration = Duration::from_millis(100);
 const REJECT_EXIT_CODE: i32 = 100;
 
 /// Runs the verb.
-pub(crate) fn run(args: &WorkerArgs, servers: &Servers, form: Form) -> Result<Exit> {
+pub(crate) fn run(args: &WorkerArgs, servers: &Servers, output: OutputFormat) -> Result<Exit> {
     let stop = stop_on_signals()?;
     let topic = NodeClient::connect(servers)?.topic(&args.name)?;
     if !super::is_queue(&topic) {
@@ -33,7 +33,7 @@ pub(crate) fn run(args: &WorkerArgs, servers: &Servers, form: Form) -> Result<Ex
         shell::check_before_run(command)?;
     }
 
-    let format = if form == Form::Json { &Format::Json } else { &args.format };
+    let format = if output == OutputFormat::Json { &Format::Json } else { &args.format };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| Error::new(Code::LimitReached, format!("the client cannot start: {error}")))?;

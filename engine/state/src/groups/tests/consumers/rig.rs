@@ -94,7 +94,7 @@ pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
 
 impl Node {
     /// Targets of large groups come some milliseconds apart.
-    fn answer(&mut self, request: ConsumerHeartbeat) -> Result<Heard, Error> {
+    fn response(&mut self, request: ConsumerHeartbeat) -> Result<Heard, Error> {
         let call = self.beat(request);
         while !self.heard.contains_key(&call) {
             self.pass(1);
@@ -103,11 +103,11 @@ impl Node {
     }
 
     pub(super) fn told(&mut self, request: ConsumerHeartbeat) -> Heard {
-        self.answer(request).expect("it is not refused")
+        self.response(request).expect("it is not refused")
     }
 
     pub(super) fn refused(&mut self, request: ConsumerHeartbeat) -> Code {
-        self.answer(request).expect_err("it must be refused").code
+        self.response(request).expect_err("it must be refused").code
     }
 
     /// A member's epoch and its partitions of the first topic it has, when it is told.
