@@ -257,7 +257,7 @@ impl<B: IoBackend> Shard<B> {
         // Most refusals are known before anything is written.
         control.metadata.with(|metadata| metadata.rehearse(command))?;
         let taker = control.metadata.propose(command.encode())?;
-        self.mark(&control.metadata);
+        self.mark_dirty(&control.metadata);
         self.flush();
         taker.take().await.ok_or_else(closing)??
     }
@@ -284,7 +284,7 @@ impl<B: IoBackend> Shard<B> {
     pub(crate) fn propose_offsets_command(&self, command: &offsets::Command) -> Result<OffsetsOutcome> {
         let control = self.control_or_refuse()?;
         let taker = control.offsets.propose(command.encode())?;
-        self.mark(&control.offsets);
+        self.mark_dirty(&control.offsets);
         self.flush();
         Ok(taker)
     }

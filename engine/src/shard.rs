@@ -12,6 +12,7 @@ mod hand_over;
 mod housekeeping;
 mod install;
 mod large;
+mod liveness;
 mod members;
 mod min_insync;
 mod packed;
@@ -26,12 +27,12 @@ mod room;
 mod scrub;
 mod share_maintenance;
 mod status;
-mod watch;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
 use install::CatchUpState;
+use liveness::PeerLiveness;
 use members::Way;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
@@ -39,7 +40,6 @@ use room::Room;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
 pub use status::{ReplicaLag, ShardStatus};
-use watch::Watch;
 
 use crate::ack::{Ack, Acks};
 use crate::control::{Control, Follow};
@@ -117,7 +117,7 @@ pub struct Shard<B: IoBackend> {
     /// Signs of life that have left.
     heartbeats: Cell<u64>,
     /// Which shards of other nodes are there.
-    watch: Watch,
+    watch: PeerLiveness,
     /// Groups with something for the journal, gathered until [`Shard::flush`].
     dirty: RefCell<Vec<RaftGroupId>>,
     committed: RefCell<Vec<Entry>>,
@@ -284,7 +284,7 @@ impl<B: IoBackend> Shard<B> {
         let now = self.timestamp();
         let full = self.prepare_append(&partition);
         if partition.produce(batch, now, &self.limits, full, |batch| self.share(batch), ack)? {
-            self.mark(&*partition);
+            self.mark_dirty(&*partition);
             self.unflushed_bytes.set(self.unflushed_bytes.get() + frame_bytes(bytes));
             if self.unflushed_bytes.get() > UNFLUSHED_BYTES_MAX {
                 self.flush();
@@ -345,7 +345,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if before > partition.log_start() {
             partition.propose_command(move_log_start_command(before))?;
-            self.mark(&*partition);
+            self.mark_dirty(&*partition);
             self.flush();
         }
         while partition.log_start() < before {

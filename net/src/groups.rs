@@ -50,8 +50,8 @@ impl<B: IoBackend> Connection<B> {
         let committed = self.router.call_coordinator(FetchOffsets { group: name.clone(), of: None }).await?;
         if committed.is_empty() {
             // A group without positions is told from none.
-            let asked = DescribeGroups { groups: vec![name.clone()] };
-            only(self.router.call_coordinator(asked).await?).map_err(|error| match error.code {
+            let describe = DescribeGroups { groups: vec![name.clone()] };
+            only(self.router.call_coordinator(describe).await?).map_err(|error| match error.code {
                 Code::UnknownSubscription => {
                     let message = format!("there is no subscription {name}: it begins with its first commit");
                     Error::new(error.code, message)
@@ -79,7 +79,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     pub(crate) async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply> {
-        let beat = ConsumerHeartbeat {
+        let heartbeat = ConsumerHeartbeat {
             group: request.subscription,
             member: request.member,
             epoch: request.epoch,
@@ -92,55 +92,61 @@ impl<B: IoBackend> Connection<B> {
             assignor: None,
             owned: Some(request.owned.into_iter().map(|(topic, number)| (topic, vec![number])).collect()),
         };
-        let (heard, view) = (self.router.call_coordinator(beat).await?, self.shard.view());
+        let (response, view) = (self.router.call_coordinator(heartbeat).await?, self.shard.view());
         // A topic that is not known here yet is told next time.
         let named = |(id, partitions)| {
             Some(AssignedTopic { name: view.topic_by_id(id)?.name.as_str().to_owned(), id, partitions })
         };
-        let assigned = heard.assigned.into_iter().flatten().filter_map(named).collect();
-        Ok(HeartbeatReply { epoch: heard.epoch, again_ms: heard.again_ms.unsigned_abs(), assigned })
+        let assigned = response.assigned.into_iter().flatten().filter_map(named).collect();
+        Ok(HeartbeatReply {
+            epoch: response.epoch,
+            again_ms: response.heartbeat_interval_ms.unsigned_abs(),
+            assigned,
+        })
     }
 
     pub(crate) async fn readers(self: &Rc<Self>, request: ReadersRequest) -> Result<ReadersReply> {
-        let note =
+        let registration =
             NoteReader { subscription: request.subscription, reader: self.line, is_there: request.is_reader };
-        if note.is_there {
-            check_name("subscription", &note.subscription)?;
+        if registration.is_there {
+            check_name("subscription", &registration.subscription)?;
         }
-        let note = NoteReader { is_there: note.is_there && !self.is_reader.replace(true), ..note };
+        let registration =
+            NoteReader { is_there: registration.is_there && !self.is_reader.replace(true), ..registration };
         // A controller of an earlier release knows of nobody.
-        let readers = self.router.call_controller(note.clone()).await.unwrap_or(0) as u32;
-        if note.is_there {
-            drop(self.shard.backend().spawn(self.clone().stay_reader(note.clone())));
+        let readers = self.router.call_controller(registration.clone()).await.unwrap_or(0) as u32;
+        if registration.is_there {
+            drop(self.shard.backend().spawn(self.clone().keep_reader_registered(registration.clone())));
         }
-        let members = self.members(note.subscription).await?;
+        let members = self.members(registration.subscription).await?;
         Ok(ReadersReply { is_group: members.is_some(), members: members.unwrap_or_default(), readers })
     }
 
-    async fn stay_reader(self: Rc<Self>, mut note: NoteReader) {
-        while note.is_there {
+    async fn keep_reader_registered(self: Rc<Self>, mut registration: NoteReader) {
+        while registration.is_there {
             if !self.is_closed() {
                 let _ = timeout(self.shard.backend(), READER_TOLD_EVERY, self.ended.notified()).await;
             }
-            note.is_there = !self.is_closed();
-            let _ = self.router.call_controller(note.clone()).await;
+            registration.is_there = !self.is_closed();
+            let _ = self.router.call_controller(registration.clone()).await;
         }
     }
 
     /// None of a name that never had any.
     async fn members(&self, name: String) -> Result<Option<Vec<(String, String)>>> {
         let groups = vec![name];
-        let told = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
+        let client_and_host = |id: &str, host: &str| (id.to_owned(), host.trim_start_matches('/').to_owned());
         if let Ok(group) =
             only(self.router.call_coordinator(DescribeConsumerGroups { groups: groups.clone() }).await?)
         {
             return Ok(Some(
-                group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect(),
+                group.members.iter().map(|one| client_and_host(&one.client_id, &one.client_host)).collect(),
             ));
         }
         let classic = only(self.router.call_coordinator(DescribeGroups { groups }).await?);
         let classic = classic.ok().filter(|group| !group.protocol_type.is_empty());
-        Ok(classic
-            .map(|group| group.members.iter().map(|one| told(&one.client_id, &one.client_host)).collect()))
+        Ok(classic.map(|group| {
+            group.members.iter().map(|one| client_and_host(&one.client_id, &one.client_host)).collect()
+        }))
     }
 }

@@ -215,14 +215,14 @@ fn how_ended(status: Option<ExitStatus>) -> String {
 
 /// Reads everything that a node prints, so that it never waits for a reader, and tells of its first line.
 fn ready_line(printed: ChildStdout) -> Receiver<()> {
-    let (say, hear) = channel();
+    let (sender, receiver) = channel();
     thread::spawn(move || {
         for line in BufReader::new(printed).lines().map_while(std::io::Result::ok) {
             if line.starts_with("ready ") {
                 // Nobody may wait any more.
-                let _ = say.send(());
+                let _ = sender.send(());
             }
         }
     });
-    hear
+    receiver
 }

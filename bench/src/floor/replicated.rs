@@ -105,18 +105,18 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
             disk.write_all(&request)?;
             *owed += RESPONSE_BYTES;
         }
-        hear(disks, &mut owed, MAJORITY)?;
+        wait_for_acks(disks, &mut owed, MAJORITY)?;
         client.write_all(&[0; RESPONSE_BYTES])?;
         acks += 1;
     }
     // Who closes a connection with something unread in it breaks it for the other side.
-    hear(disks, &mut owed, DISKS)?;
+    wait_for_acks(disks, &mut owed, DISKS)?;
     let cpu = sys::thread_cpu_time()?.saturating_sub(cpu);
     Ok(ServerUse { elapsed: began.elapsed(), cpu, acks, ..ServerUse::default() })
 }
 
 /// Waits until so many disks owe nothing.
-fn hear(disks: &[File; DISKS], owed: &mut [usize; DISKS], wanted: usize) -> io::Result<()> {
+fn wait_for_acks(disks: &[File; DISKS], owed: &mut [usize; DISKS], wanted: usize) -> io::Result<()> {
     let mut responses = [0; 64 * RESPONSE_BYTES];
     while owed.iter().filter(|owed| **owed == 0).count() < wanted {
         let ready = sys::wait_which(disks, LOOK_EVERY)?;

@@ -268,14 +268,14 @@ impl Part for CatchUp {
 pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool) -> Result<Taken> {
     let mut reader = node.reader(topic)?;
     let mut all = Taken::default();
-    let mut heard = Instant::now();
+    let mut last_progress = Instant::now();
     while !reader.at_end() && !over() {
         let taken = reader.read(READ_WAIT)?;
         all.records += taken.records;
         all.bytes += taken.bytes;
         if taken.records > 0 {
-            heard = Instant::now();
-        } else if heard.elapsed() > PATIENCE {
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() > PATIENCE {
             let text =
                 format!("a reader of '{topic}' gets nothing any more, before its end: see the node's log");
             return Err(Error::new(Code::Timeout, text));

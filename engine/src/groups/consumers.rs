@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 impl<B: IoBackend> Shard<B> {
     /// Answers a member when what it asks for is durable, which most heartbeats need not wait for.
-    pub(super) async fn hear_consumer(
+    pub(super) async fn handle_consumer_heartbeat(
         self: &Rc<Self>,
         control: &Control<B>,
         now: Now,

@@ -196,12 +196,14 @@ impl<B: IoBackend> Shard<B> {
             Ask::DeleteOffsets(request) => {
                 Answer::DeleteOffsets(self.delete_offsets(control, request).await?)
             }
-            Ask::ConsumerHeartbeat(request) => self.hear_consumer(control, now, request).await?,
+            Ask::ConsumerHeartbeat(request) => self.handle_consumer_heartbeat(control, now, request).await?,
             Ask::ListConsumerGroups(_) => Answer::ListConsumerGroups(control.list_consumer_groups()),
             Ask::DescribeConsumerGroups(request) => {
                 Answer::DescribeConsumerGroups(control.describe_consumer_groups(&request))
             }
-            Ask::ShareHeartbeat(request) => Answer::ShareHeartbeat(self.hear_sharer(control, request).await?),
+            Ask::ShareHeartbeat(request) => {
+                Answer::ShareHeartbeat(self.handle_share_heartbeat(control, request).await?)
+            }
             Ask::DescribeShareGroups(request) => {
                 let groups = request.groups.iter().map(|group| control.describe_share_group(group, now.mono));
                 Answer::DescribeShareGroups(groups.collect())
@@ -309,7 +311,9 @@ impl<B: IoBackend> Shard<B> {
             match effect {
                 Effect::Joined(call, response) => desk.respond(call, response.map(Answer::JoinGroup)),
                 Effect::Synced(call, response) => desk.respond(call, response.map(Answer::SyncGroup)),
-                Effect::Heard(call, response) => desk.respond(call, response.map(Answer::ConsumerHeartbeat)),
+                Effect::HeartbeatResponse(call, response) => {
+                    desk.respond(call, response.map(Answer::ConsumerHeartbeat))
+                }
                 Effect::Store { group, generation, why } => self.store_generation(group, generation, why),
             }
         }

@@ -125,7 +125,7 @@ impl<B: IoBackend> Shard<B> {
             }
             if applied == newest {
                 group.propose_nothing()?;
-                self.mark(group);
+                self.mark_dirty(group);
                 self.flush();
             }
             self.progress.notified().await;

@@ -2,8 +2,8 @@
 //! of group at a time.
 
 use super::{
-    AlterShareGroup, Ask, Heard, Settings, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat,
-    ShareMembers, check_named,
+    AlterShareGroup, Ask, HeartbeatResponse, Settings, ShareChange, ShareGroup, ShareGroupDescription,
+    ShareHeartbeat, ShareMembers, check_named,
 };
 use crate::control::Control;
 use crate::offsets::{Command, Generation, Offsets, SetGeneration, Subscription, SubscriptionName};
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A member finds a new coordinator and joins again within two heartbeats.
-const HEARD_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1 as u64);
+const REJOIN_WITHIN: Duration = Duration::from_millis(2 * CONSUMER_HEARTBEAT_MS.1 as u64);
 
 /// What the desk knows of share groups beside what is durable.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl ShareGroups {
     pub(super) fn take_over(&self, offsets: &Offsets, now: Mono) {
         let mut generations = offsets.subscriptions().filter_map(|(_, group)| group.generation());
         if generations.any(Generation::is_of_share_group) {
-            self.partial_until.set(now.plus(HEARD_WITHIN));
+            self.partial_until.set(now.plus(REJOIN_WITHIN));
         }
     }
 
@@ -57,7 +57,11 @@ impl Drop for Changing<'_> {
 }
 
 impl<B: IoBackend> Shard<B> {
-    pub(super) async fn hear_sharer(&self, control: &Control<B>, request: ShareHeartbeat) -> Result<Heard> {
+    pub(super) async fn handle_share_heartbeat(
+        &self,
+        control: &Control<B>,
+        request: ShareHeartbeat,
+    ) -> Result<HeartbeatResponse> {
         let stored = match control.share_group(&request.group) {
             None if request.joins()? => {
                 let make =
@@ -67,7 +71,7 @@ impl<B: IoBackend> Shard<B> {
             stored => stored.unwrap_or_default(),
         };
         let mut members = control.desk.shares.members.borrow_mut();
-        members.hear(self.backend.now(), &request, &stored, &self.view(), &Settings::of(&self.limits))
+        members.heartbeat(self.backend.now(), &request, &stored, &self.view(), &Settings::of(&self.limits))
     }
 
     pub(super) async fn alter_share_group(

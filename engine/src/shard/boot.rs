@@ -2,10 +2,10 @@
 
 use super::follow::birth_point;
 use super::install::CatchUpState;
+use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
 use super::room::Room;
 use super::share_maintenance::ShareMaintenance;
-use super::watch::Watch;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::control::Control;
 use crate::figures::Figures;
@@ -197,7 +197,7 @@ impl<B: IoBackend> Shard<B> {
             timed_more: Notify::new(),
             quiesced: RefCell::default(),
             heartbeats: Cell::new(0),
-            watch: Watch::default(),
+            watch: PeerLiveness::default(),
             dirty: RefCell::default(),
             committed: RefCell::default(),
             slab: RefCell::new(BytesMut::new()),

@@ -2,8 +2,8 @@
 //! and cost nothing but a look now and then; [`Watch`] says how it is noticed all the same that a node has gone.
 
 use super::Shard;
+use super::liveness::{PeerLiveness, Place};
 use super::room::Disk;
-use super::watch::{Place, Watch};
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -170,7 +170,7 @@ impl<B: IoBackend> Shard<B> {
         self.look_at_disk();
         let now_ticks = self.now_ticks();
         self.awake_at.set(Some(now_ticks));
-        if self.is_disk_another() | self.watch.is_disturbed(now_ticks) {
+        if self.is_disk_another() | self.watch.expire(now_ticks) {
             self.wake_all();
         }
         let mut timed = self.timed.take();
@@ -259,7 +259,7 @@ impl<B: IoBackend> Shard<B> {
             timed.ends_since = now_ticks;
             let others: Vec<_> = driver.conf().members().filter(|id| *id != driver.id()).collect();
             let is_silent = |id: &ReplicaId| {
-                !replica.place_of(*id).is_some_and(|place| self.watch.hears(place, now_ticks))
+                !replica.place_of(*id).is_some_and(|place| self.watch.is_alive(place, now_ticks))
             };
             // What they have said before the rest proves nothing any more.
             others.into_iter().filter(is_silent).for_each(|id| driver.report_cut(id));
@@ -267,7 +267,7 @@ impl<B: IoBackend> Shard<B> {
             return false;
         }
         let place = driver.leader().and_then(|leader| replica.place_of(leader));
-        let is_there = place.is_some_and(|place| self.watch.hears(place, now_ticks));
+        let is_there = place.is_some_and(|place| self.watch.is_alive(place, now_ticks));
         if is_there {
             driver.vouch_for_leader();
         }
@@ -276,12 +276,12 @@ impl<B: IoBackend> Shard<B> {
 
     /// Whether all other members of a group that is led here are there, and this group need not be the one that looks.
     fn is_watched(&self, replica: &dyn RaftReplica<B>, driver: &Driver, now_ticks: u64) -> bool {
-        let (raft_group, watch): (_, &Watch) = (replica.log().raft_group(), &self.watch);
+        let (raft_group, watch): (_, &PeerLiveness) = (replica.log().raft_group(), &self.watch);
         let look = |id: ReplicaId, place: Place| {
             if driver.responsive().any(|answering| answering == id) {
-                watch.keep(place, raft_group, now_ticks);
+                watch.claim_sentinel(place, raft_group, now_ticks);
             }
-            watch.hears(place, now_ticks) && watch.is_kept(place, raft_group, now_ticks)
+            watch.is_alive(place, now_ticks) && watch.has_other_sentinel(place, raft_group, now_ticks)
         };
         let others = driver.conf().members().filter(|id| *id != driver.id());
         // Each is looked at, whatever is found at the first.

@@ -236,7 +236,7 @@ impl<B: IoBackend> Shard<B> {
         partition.set_replicas(birth.replicas.clone());
         self.partitions.borrow_mut().insert(birth.raft_group, partition.clone());
         self.refresh_role(&*partition, false);
-        self.mark(&*partition);
+        self.mark_dirty(&*partition);
         partition
     }
 

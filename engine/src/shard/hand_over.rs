@@ -61,7 +61,7 @@ impl<B: IoBackend> Shard<B> {
             return false;
         };
         driver.transfer_leader(next);
-        self.mark(replica);
+        self.mark_dirty(replica);
         true
     }
 }

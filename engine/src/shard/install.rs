@@ -207,7 +207,7 @@ impl<B: IoBackend> Shard<B> {
                 self.send(replica, std::mem::take(&mut ready.send));
                 return Ok(Some((log.clone(), ready)));
             }
-            self.hand_out(replica, ready);
+            self.dispatch_ready(replica, ready);
         }
         Ok(None)
     }

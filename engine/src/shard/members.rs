@@ -157,7 +157,7 @@ impl<B: IoBackend> Shard<B> {
             let reached = driver.approach(&aim.voters, &aim.learners).then_some(aim.ticket).flatten();
             way.fence =
                 reached.and_then(|ticket| Some((ticket, driver.propose_fence(ReplicaId::NONE).ok()?.0)));
-            self.mark(replica);
+            self.mark_dirty(replica);
         }
         !aim.is_over(driver)
     }

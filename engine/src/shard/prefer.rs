@@ -82,7 +82,7 @@ impl<B: IoBackend> Shard<B> {
                     && let Some(next) = active().find(|node| driver.may_lead(node.state_replica()))
                 {
                     driver.transfer_leader(next.state_replica());
-                    self.mark(replica);
+                    self.mark_dirty(replica);
                 }
             });
         }
@@ -106,7 +106,7 @@ impl<B: IoBackend> Shard<B> {
             if let Some(driver) = partition.driver.borrow_mut().as_mut() {
                 driver.transfer_leader(first);
             }
-            self.mark(&*partition);
+            self.mark_dirty(&*partition);
         }
     }
 }

@@ -119,7 +119,7 @@ impl<B: IoBackend> Shard<B> {
         let is_sole = !replica.log().missing().first().is_some_and(is_abandoned)
             && driver.as_mut().is_some_and(Driver::force_reconfigure);
         driver.iter_mut().filter(|_| is_sole).for_each(|driver| driver.campaign(self.now_ticks()));
-        self.mark(replica);
+        self.mark_dirty(replica);
         is_sole
     }
 }

@@ -21,19 +21,19 @@ impl<B: IoBackend> Shard<B> {
 
     /// Takes a message from another replica of a group here. What follows from it is written and sent with the next
     /// [`Shard::flush`], at the latest.
-    pub fn hear(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
+    pub fn receive(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
         // The leader has in memory no more of what this replica lacks.
         if message.is_snapshot() {
             return self.install(raft_group, message);
         }
         let bytes = message.payload_bytes();
         // Without room nothing is taken, and the leader sends again: a follower must not grow the journal.
-        if bytes > 0 && !(self.admits(2 * bytes) && self.takes_batches(raft_group, &message)) {
+        if bytes > 0 && !(self.admits(2 * bytes) && self.accepts_batches(raft_group, &message)) {
             return;
         }
         self.with_replica(raft_group, |replica| {
             if let Some(place) = replica.place_of(message.from()) {
-                self.watch.hear(place, self.now_ticks());
+                self.watch.record_message(place, self.now_ticks());
             }
             let (from, leads_in) = (message.from(), message.leads_in());
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
@@ -50,13 +50,13 @@ impl<B: IoBackend> Shard<B> {
                 }
             }
             self.refresh_role(replica, false);
-            self.mark(replica);
+            self.mark_dirty(replica);
         });
     }
 
     /// Whether this replica can take a message's batches. What has none, such as a log start that moves, is taken from a full
     /// disk too: it makes room.
-    fn takes_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
+    fn accepts_batches(&self, raft_group: RaftGroupId, message: &Message) -> bool {
         let Some(largest) = message.batches().map(Bytes::len).max() else { return !self.closing.get() };
         if largest > self.batch_bytes_max {
             tracing::error!(
@@ -70,7 +70,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// A piece of a group's log did not leave for a replica elsewhere.
-    pub fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
+    pub fn on_send_failed(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
         self.with_replica(raft_group, |replica| {
             if let Some(driver) = replica.driver().borrow_mut().as_mut() {
                 match was_snapshot {
@@ -78,12 +78,12 @@ impl<B: IoBackend> Shard<B> {
                     false => driver.report_unreachable(to),
                 }
             }
-            self.mark(replica);
+            self.mark_dirty(replica);
         });
     }
 
     /// Whatever was under way to a shard elsewhere may be lost.
-    pub fn cut(&self, node: NodeId, shard: ShardId) {
+    pub fn on_link_down(&self, node: NodeId, shard: ShardId) {
         self.wake_all();
         let raft_groups: Vec<RaftGroupId> =
             self.timed.borrow().iter().map(|timed| timed.raft_group).collect();
@@ -107,7 +107,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Where a group's driver is, in words: for whoever looks for a fault.
-    pub fn driver_in_words(&self, raft_group: RaftGroupId) -> String {
+    pub fn describe_driver(&self, raft_group: RaftGroupId) -> String {
         let words = self.with_replica(raft_group, |replica| format!("{:?}", replica.driver().borrow()));
         words.unwrap_or_else(|| format!("group {raft_group} is not here"))
     }
@@ -116,20 +116,20 @@ impl<B: IoBackend> Shard<B> {
     pub(super) fn with_replica<T>(
         &self,
         raft_group: RaftGroupId,
-        look: impl FnOnce(&dyn RaftReplica<B>) -> T,
+        access: impl FnOnce(&dyn RaftReplica<B>) -> T,
     ) -> Option<T> {
         match (raft_group, &self.control) {
-            (RaftGroupId::METADATA, Some(control)) => Some(look(&control.metadata)),
-            (RaftGroupId::POSITIONS, Some(control)) => Some(look(&control.offsets)),
+            (RaftGroupId::METADATA, Some(control)) => Some(access(&control.metadata)),
+            (RaftGroupId::POSITIONS, Some(control)) => Some(access(&control.offsets)),
             _ => {
                 let partition = self.partitions.borrow().get(&raft_group).cloned();
-                partition.map(|partition| look(&*partition))
+                partition.map(|partition| access(&*partition))
             }
         }
     }
 
     /// Has the next flush look at a group.
-    pub(crate) fn mark(&self, replica: &dyn RaftReplica<B>) {
+    pub(crate) fn mark_dirty(&self, replica: &dyn RaftReplica<B>) {
         if !replica.dirty().replace(true) {
             self.dirty.borrow_mut().push(replica.log().raft_group());
         }
@@ -145,7 +145,7 @@ impl<B: IoBackend> Shard<B> {
         }
     }
 
-    pub(super) fn hand_out(&self, replica: &dyn RaftReplica<B>, ready: Ready) {
+    pub(super) fn dispatch_ready(&self, replica: &dyn RaftReplica<B>, ready: Ready) {
         if !ready.write.is_empty() {
             replica.appending(&ready.write.entries);
             self.log.write(replica.log(), ready.number, &ready.write);
@@ -161,7 +161,7 @@ impl<B: IoBackend> Shard<B> {
         }
         loop {
             while let Some(ready) = driver.take_ready() {
-                self.hand_out(replica, ready);
+                self.dispatch_ready(replica, ready);
             }
             // Some followers lag behind what Raft has in memory.
             let fetches = driver.take_fetches();
@@ -276,7 +276,7 @@ impl<B: IoBackend> Shard<B> {
 
     /// Who leads the groups of this shard, as far as that has changed since the last call; waits until it has. Nothing when
     /// the shard ends.
-    pub async fn leaderships(&self) -> Vec<Leadership> {
+    pub async fn next_leadership_updates(&self) -> Vec<Leadership> {
         self.news.take(|| self.closing.get()).await
     }
 

@@ -181,7 +181,7 @@ impl<B: IoBackend> Shard<B> {
             && partition.propose_command(move_log_start_command(to)).is_ok()
         {
             tracing::info!(group = partition.raft_group().0, to = to.0, "retention moves the log start");
-            self.mark(partition);
+            self.mark_dirty(partition);
         }
     }
 

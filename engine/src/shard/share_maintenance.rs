@@ -67,7 +67,7 @@ impl<B: IoBackend> Shard<B> {
         partition: &Rc<Partition<B>>,
         taker: Taker<Result<()>>,
     ) -> Result<()> {
-        self.mark(&**partition);
+        self.mark_dirty(&**partition);
         self.flush();
         let closing = || Err(Error::new(Code::Closed, "the node is closing"));
         taker.take().await.unwrap_or_else(closing)
@@ -166,7 +166,7 @@ impl<B: IoBackend> Shard<B> {
         if lags && partition.propose_command(move_log_start_command(to)).is_err() {
             return false;
         }
-        self.mark(partition);
+        self.mark_dirty(partition);
         is_used || lags
     }
 

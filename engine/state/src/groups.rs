@@ -29,7 +29,7 @@ pub use requests::{
     AlterGroupSettings, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset, ConsumerDescription,
     ConsumerGroupDescription, ConsumerHeartbeat, ConsumerStatus, DeleteGroups, DeleteOffsets,
     DescribeConsumerGroups, DescribeGroups, FetchOffsets, GroupDescription, GroupListing, GroupRequest,
-    GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
+    GroupStatus, Heartbeat, HeartbeatResponse, Join, JoinGroup, Joined, JoinedMember, Leave, LeaveGroup,
     ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, SyncGroup, Synced, TopicOffsets,
 };
 pub use share_group::{

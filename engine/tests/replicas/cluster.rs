@@ -284,7 +284,7 @@ impl Cluster {
             if leads && ends.len() == NODES && ends.iter().all(is_whole) {
                 return;
             }
-            let drivers = || shards.iter().map(|shard| shard.driver_in_words(raft_group));
+            let drivers = || shards.iter().map(|shard| shard.describe_driver(raft_group));
             assert!(
                 self.now() < until,
                 "group {raft_group} does not heal: {ends:?} {:?}",

@@ -147,7 +147,7 @@ impl Peers for Port {
         }
         drop(self.wire.luck.0.spawn(async move {
             if let Some(shard) = wire.carry(from, to).await {
-                shard.hear(raft_group, message);
+                shard.receive(raft_group, message);
                 shard.flush();
             }
         }));

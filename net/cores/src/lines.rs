@@ -133,7 +133,7 @@ impl<W: Send + 'static> Lines<W> {
         let from = backend.receiver(from).await;
         while let Some(parcel) = from.recv().await {
             match parcel {
-                Parcel::Message(message) => router.hear(core, message),
+                Parcel::Message(message) => router.receive(core, message),
                 Parcel::Word(word) => drop(self.words.try_push(*word)),
             }
         }

@@ -149,7 +149,7 @@ impl<B: IoBackend> Router<B> {
     /// Tells every core who leads the groups of a shard here, until it ends.
     async fn spread_leaders(self: Rc<Self>, shard: Rc<Shard<B>>) {
         loop {
-            let news = shard.leaderships().await;
+            let news = shard.next_leadership_updates().await;
             if news.is_empty() {
                 return;
             }
@@ -241,7 +241,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Tells whoever asked for a fetch how much more a shard has found.
-    pub(crate) fn tell(self: &Rc<Self>, ticket: Ticket, bytes: i64) {
+    pub(crate) fn report_fetch_progress(self: &Rc<Self>, ticket: Ticket, bytes: i64) {
         match ticket.core == self.core {
             // Shards of other nodes never share a fetch.
             _ if ticket.node != self.node() => {}
@@ -252,7 +252,7 @@ impl<B: IoBackend> Router<B> {
     }
 
     /// Takes in what another core says.
-    pub fn hear(self: &Rc<Self>, core: usize, message: Message) {
+    pub fn receive(self: &Rc<Self>, core: usize, message: Message) {
         match message {
             Message::Request { id, shard, request } => {
                 let this = self.clone();

@@ -29,12 +29,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 /// How often the cores are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The same before they serve: somebody may wait, or change their mind.
-const LOOK_EVERY_AT_FIRST: Duration = Duration::from_millis(100);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a running node says.
-pub(crate) enum Word {
+pub(crate) enum NodeEvent {
     /// It serves.
     Ready(Listening),
     /// It cannot go on.
@@ -42,21 +42,21 @@ pub(crate) enum Word {
 }
 
 /// A node that runs on threads of its own.
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     backend: machine::Backend,
     handle: Arc<Handle>,
-    words: Receiver<Word>,
+    events: Receiver<NodeEvent>,
     work: Arc<Work>,
     thread: std::thread::JoinHandle<std::io::Result<()>>,
 }
 
-struct Speaker {
-    words: SyncSender<Word>,
+struct EventSender {
+    events: SyncSender<NodeEvent>,
     work: Arc<Work>,
     failed: AtomicBool,
 }
 
-impl Observer for Speaker {
+impl Observer for EventSender {
     fn formatting(&self, done: u64, total: u64) {
         self.work.formatting(done, total);
     }
@@ -70,20 +70,20 @@ impl Observer for Speaker {
     }
 
     fn ready(&self, listening: Listening) {
-        let _ = self.words.send(Word::Ready(listening));
+        let _ = self.events.send(NodeEvent::Ready(listening));
     }
 
     fn failed(&self, error: Error) {
         // The first failure is the cause; what follows from it would only hide it.
         if !self.failed.swap(true, Ordering::AcqRel) {
             tracing::error!(code = error.code as u16, %error, "the node cannot go on");
-            let _ = self.words.send(Word::Failed(error));
+            let _ = self.events.send(NodeEvent::Failed(error));
         }
     }
 }
 
 /// Starts a node on threads of its own.
-pub(crate) fn launch(config: &Config) -> Result<Running> {
+pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let config = &fit::to_this_machine(config)?;
     // What this machine does not offer has to be allowed; another version of the program would not help.
     let host = machine::pick(config.host).map_err(|error| Error::new(Code::LimitReached, error.message))?;
@@ -116,9 +116,10 @@ pub(crate) fn launch(config: &Config) -> Result<Running> {
     };
     let cores = cpus.len();
     let handle = Arc::new(Handle::new(cores));
-    let (say, words) = sync_channel(16);
+    let (sender, events) = sync_channel(16);
     let work = Arc::new(Work::default());
-    let observer = Arc::new(Speaker { words: say, work: work.clone(), failed: AtomicBool::new(false) });
+    let observer =
+        Arc::new(EventSender { events: sender, work: work.clone(), failed: AtomicBool::new(false) });
     let of_node = handle.clone();
     tracing::info!(host = host.name(), ?cpus, shards, ?durable, "starting");
     let thread = std::thread::Builder::new()
@@ -136,7 +137,7 @@ pub(crate) fn launch(config: &Config) -> Result<Running> {
             ended
         })
         .map_err(|error| Error::new(Code::LimitReached, format!("no thread for the node: {error}")))?;
-    Ok(Running { backend: host, handle, words, work, thread })
+    Ok(RunningNode { backend: host, handle, events, work, thread })
 }
 
 /// The node's place among others, if it has one.
@@ -170,7 +171,7 @@ fn cluster_of(config: &Config) -> Result<Option<ClusterConfig>> {
     }))
 }
 
-impl Running {
+impl RunningNode {
     /// Waits until the node serves.
     pub(crate) fn ready(&self) -> Result<Listening> {
         let never = AtomicBool::new(false);
@@ -181,9 +182,9 @@ impl Running {
     fn ready_unless(&self, stop: &AtomicBool) -> Result<Option<Listening>> {
         let mut progress = Progress::new();
         loop {
-            match self.words.recv_timeout(LOOK_EVERY_AT_FIRST) {
-                Ok(Word::Ready(listening)) => return Ok(Some(listening)),
-                Ok(Word::Failed(error)) => return Err(error),
+            match self.events.recv_timeout(STARTUP_POLL_INTERVAL) {
+                Ok(NodeEvent::Ready(listening)) => return Ok(Some(listening)),
+                Ok(NodeEvent::Failed(error)) => return Err(error),
                 Err(RecvTimeoutError::Disconnected) => {
                     return Err(Error::new(Code::Closed, "the node ended before it served"));
                 }
@@ -195,8 +196,8 @@ impl Running {
 
     /// Whether it goes on; what keeps it from that.
     pub(crate) fn check(&self) -> Result<()> {
-        match self.words.try_recv() {
-            Ok(Word::Failed(error)) => Err(error),
+        match self.events.try_recv() {
+            Ok(NodeEvent::Failed(error)) => Err(error),
             _ if self.thread.is_finished() => Err(Error::new(Code::Closed, "the node has ended")),
             _ => Ok(()),
         }
@@ -216,10 +217,10 @@ impl Running {
     pub(crate) fn watch(self, stop: &AtomicBool) -> Exit {
         let mut cores = Cores::new(self.handle.heartbeats());
         loop {
-            match self.words.recv_timeout(LOOK_EVERY) {
+            match self.events.recv_timeout(WATCH_INTERVAL) {
                 // A node that failed may have tasks that never end: its log is poisoned, so leave at once.
-                Ok(Word::Failed(error)) => return Exit::of(&error),
-                Ok(Word::Ready(_)) => {}
+                Ok(NodeEvent::Failed(error)) => return Exit::of(&error),
+                Ok(NodeEvent::Ready(_)) => {}
                 Err(_) if stop.load(Ordering::Acquire) => break,
                 Err(_) if self.thread.is_finished() => break,
                 Err(_) => {}

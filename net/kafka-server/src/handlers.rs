@@ -38,8 +38,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// News of a change reach all cores within milliseconds, and new partitions are led within a second.
-const NEWS_WAIT: Duration = Duration::from_secs(3);
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<B: IoBackend> Connection<B> {
     /// Answers any request but produce.
@@ -152,7 +152,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// Waits until this core knows a topic with so many partitions, and their leaders: the client who had them made may ask here
     /// next. They come by themselves, so what takes long is not waited for.
-    async fn hear_of(&self, topic: &str, partitions: usize) {
+    async fn wait_for_topic(&self, topic: &str, partitions: usize) {
         let (backend, leaders, node) = (self.server.backend(), self.router().leaders(), self.setup.node);
         let is_led = |partition: &Partition| {
             // Of a group that this node has no replica of it may hear nothing.
@@ -164,18 +164,18 @@ impl<B: IoBackend> Connection<B> {
             let made = view.topic(topic).filter(|topic| topic.partitions.len() >= partitions);
             made.is_some_and(|topic| topic.partitions.iter().all(is_led))
         };
-        let until = backend.now().plus(NEWS_WAIT);
+        let until = backend.now().plus(PROPAGATION_TIMEOUT);
         while !is_known() && backend.now() < until {
-            let _ = timeout(backend, LOOK_AGAIN, leaders.changed()).await;
+            let _ = timeout(backend, POLL_INTERVAL, leaders.changed()).await;
         }
     }
 
     /// Waits until this core knows that a topic is gone: the client may make it anew here next.
-    async fn hear_no_more_of(&self, topic: TopicId) {
+    async fn wait_for_topic_deletion(&self, topic: TopicId) {
         let backend = self.server.backend();
-        let until = backend.now().plus(NEWS_WAIT);
+        let until = backend.now().plus(PROPAGATION_TIMEOUT);
         while self.view().topic_by_id(topic).is_some() && backend.now() < until {
-            backend.sleep(LOOK_AGAIN).await;
+            backend.sleep(POLL_INTERVAL).await;
         }
     }
 

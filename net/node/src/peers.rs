@@ -163,7 +163,7 @@ struct Ear<B: IoBackend> {
 impl<B: IoBackend> Audience for Ear<B> {
     fn hear(&self, raft_group: RaftGroupId, message: Message) {
         if let Some(shard) = self.shard.upgrade() {
-            shard.hear(raft_group, message);
+            shard.receive(raft_group, message);
         }
     }
 
@@ -172,11 +172,11 @@ impl<B: IoBackend> Audience for Ear<B> {
     }
 
     fn lost(&self, raft_group: RaftGroupId, to: ReplicaId, was_snapshot: bool) {
-        self.shard.upgrade().iter().for_each(|shard| shard.lost(raft_group, to, was_snapshot));
+        self.shard.upgrade().iter().for_each(|shard| shard.on_send_failed(raft_group, to, was_snapshot));
     }
 
     fn cut(&self, node: NodeId, there: ShardId, _: bool) {
-        self.shard.upgrade().iter().for_each(|shard| shard.cut(node, there));
+        self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, there));
     }
 
     fn ended(&self, node: NodeId) {

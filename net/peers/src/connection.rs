@@ -15,13 +15,13 @@ const GROWTH: usize = 4;
 /// See the head of this file.
 pub(crate) struct Connection<S> {
     pub(crate) stream: S,
-    heard: Cell<bool>,
+    has_received: Cell<bool>,
     ended: RefCell<Option<Error>>,
 }
 
 impl<S: Stream> Connection<S> {
     pub(crate) fn new(stream: S) -> Rc<Connection<S>> {
-        Rc::new(Connection { stream, heard: Cell::new(true), ended: RefCell::default() })
+        Rc::new(Connection { stream, has_received: Cell::new(true), ended: RefCell::default() })
     }
 
     /// Ends it both ways. Of several reasons the first counts.
@@ -36,13 +36,13 @@ impl<S: Stream> Connection<S> {
     }
 
     /// The other end gives signs in another way.
-    pub(crate) fn note_heard(&self) {
-        self.heard.set(true);
+    pub(crate) fn note_activity(&self) {
+        self.has_received.set(true);
     }
 
     /// Whether anything came since this was last asked.
-    pub(crate) fn has_heard(&self) -> bool {
-        self.heard.replace(false)
+    pub(crate) fn take_activity(&self) -> bool {
+        self.has_received.replace(false)
     }
 
     /// Gives each frame to `take` until the connection ends, and says why it did. Before it waits for more it calls `rest`. It
@@ -51,22 +51,22 @@ impl<S: Stream> Connection<S> {
         &self,
         mut received: BytesMut,
         room: usize,
-        mut take: impl FnMut(Received) -> Result<()>,
-        rest: impl AsyncFn(),
+        mut on_frame: impl FnMut(Received) -> Result<()>,
+        before_wait: impl AsyncFn(),
     ) -> Error {
         let mut had_large = false;
         loop {
             let missing = loop {
                 let taken = match frame::next(&mut received) {
                     Ok(Next::NeedMore(missing)) => break missing,
-                    Ok(Next::Whole(frame)) => take(frame),
+                    Ok(Next::Whole(frame)) => on_frame(frame),
                     Err(error) => Err(error),
                 };
                 if let Err(error) = taken {
                     return error;
                 }
             };
-            rest().await;
+            before_wait().await;
             if received.is_empty() && std::mem::replace(&mut had_large, false) {
                 // What is left of a large frame's buffer would keep all of it.
                 received = BytesMut::new();
@@ -79,7 +79,7 @@ impl<S: Stream> Connection<S> {
                 return why;
             }
             match read {
-                Ok(Read::Bytes(_)) => self.heard.set(true),
+                Ok(Read::Bytes(_)) => self.has_received.set(true),
                 Ok(Read::End) => return closed("the other node ended the connection"),
                 Err(error) => return closed(format!("the connection broke: {error}")),
             }

@@ -107,7 +107,7 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
             // A sign of life is a header alone.
             if bytes > HEADER_BYTES {
                 // He takes answers: nobody is heard while they leave.
-                at.note_heard();
+                at.note_activity();
             }
             back.unsent.set(back.unsent.get() - bytes);
             back.less.notify_one();
@@ -158,7 +158,7 @@ async fn keep<B: IoBackend>(
         // Nobody can be heard while this node is busy with what he asked before.
         let is_busy = service.is_full() && service.unsent.get() == 0;
         // A connection that is cut one way must look so at the other end: whoever hears nothing says nothing.
-        if connection.has_heard() || is_busy {
+        if connection.take_activity() || is_busy {
             missed = 0;
             service.send(vec![frame::sign()]);
         }

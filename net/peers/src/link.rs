@@ -241,7 +241,7 @@ impl Link {
         let mut missed = 0;
         while connection.ended().is_none() {
             backend.sleep(Duration::from_millis(PEER_SIGN_MS)).await;
-            missed = if connection.has_heard() { 0 } else { missed + 1 };
+            missed = if connection.take_activity() { 0 } else { missed + 1 };
             if missed > 0 {
                 self.sign_due.set(true);
                 self.wake();

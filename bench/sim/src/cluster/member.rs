@@ -131,7 +131,7 @@ impl Member {
 
     async fn join(&mut self) {
         let returning = self.instance.clone().filter(|_| self.id.is_empty());
-        self.scene.book.oracle.borrow_mut().groups.stirs(GROUP, returning.as_deref());
+        self.scene.book.oracle.borrow_mut().groups.membership_request(GROUP, returning.as_deref());
         let joined = self.request_join().await;
         let now = self.now();
         self.scene.whisper(|| {
@@ -150,10 +150,10 @@ impl Member {
                 };
                 groups.formed(GROUP, joined.generation_id, joined.members.iter().map(who), now);
             }
-            groups.stirred(GROUP, returning.as_deref(), good.map(|joined| joined.generation_id));
+            groups.membership_response(GROUP, returning.as_deref(), good.map(|joined| joined.generation_id));
             if good.is_none() {
                 // A coordinator that stops being one may have begun something.
-                groups.haunts(GROUP);
+                groups.membership_response_lost(GROUP);
             }
             joined
         };
@@ -276,7 +276,7 @@ impl Member {
             Some(codes::NONE) => {
                 self.progress.acked_at.set(self.now());
                 self.progress.is_settled.set(self.scene.is_over());
-                self.scene.book.oracle.borrow_mut().groups.heard(GROUP, by, requested_at);
+                self.scene.book.oracle.borrow_mut().groups.contact(GROUP, by, requested_at);
             }
             Some(code) if turns_away(code) => {
                 self.scene.count(&format!("members turned away: {code}"), 1);
@@ -318,15 +318,15 @@ impl Member {
         self.part();
         let member = std::mem::take(&mut self.id);
         let request = LeaveGroupRequest::default().with_group_id(group_id()).with_member_id(text(&member));
-        self.scene.book.oracle.borrow_mut().groups.stirs(GROUP, None);
+        self.scene.book.oracle.borrow_mut().groups.membership_request(GROUP, None);
         let response: Option<LeaveGroupResponse> =
             self.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
         self.scene.count("members that left", 1);
         let groups = &mut self.scene.book.oracle.borrow_mut().groups;
-        groups.stirred(GROUP, None, None);
+        groups.membership_response(GROUP, None, None);
         // That it left is durable only with the next generation: the next coordinator may still know it, and drop it later.
         if response.is_none_or(|response| response.error_code != codes::NONE) {
-            groups.haunts(GROUP);
+            groups.membership_response_lost(GROUP);
         }
     }
 

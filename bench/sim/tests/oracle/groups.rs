@@ -153,9 +153,9 @@ fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
 fn turned_away(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Promise> {
     let mut oracle = Oracle::default();
     let members = [member(1, "a"), of_static(1, "b")];
-    oracle.groups.stirs(GROUP, None);
+    oracle.groups.membership_request(GROUP, None);
     oracle.groups.formed(GROUP, 1, members.iter().map(|one| one.who().to_string()), 1);
-    oracle.groups.stirred(GROUP, None, Some(1));
+    oracle.groups.membership_response(GROUP, None, Some(1));
     members.iter().for_each(|one| assign(&mut oracle, one, &[], 10));
     happens(&mut oracle);
     oracle.turned_away(GROUP, &members[0], now);
@@ -176,21 +176,21 @@ fn a_rebalance_without_a_cause_is_found() {
     assert_eq!(turned_away(restarts(5_000), 5_100), None, "somebody had fallen silent before");
     assert_eq!(turned_away(|_| (), 1_100), None, "somebody fell silent");
     let returns = |oracle: &mut Oracle| {
-        oracle.groups.stirs(GROUP, Some("static"));
-        oracle.groups.stirred(GROUP, Some("static"), Some(1));
+        oracle.groups.membership_request(GROUP, Some("static"));
+        oracle.groups.membership_response(GROUP, Some("static"), Some(1));
     };
     assert_eq!(turned_away(returns, 500), Some(Promise::GroupStays), "a static member is no newcomer");
 }
 
 #[test]
 fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
-    let joins = |oracle: &mut Oracle| oracle.groups.stirs(GROUP, None);
+    let joins = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, None);
     let joined = |oracle: &mut Oracle| {
-        oracle.groups.stirs(GROUP, None);
-        oracle.groups.stirred(GROUP, None, Some(2));
+        oracle.groups.membership_request(GROUP, None);
+        oracle.groups.membership_response(GROUP, None, Some(2));
     };
-    let lost = |oracle: &mut Oracle| oracle.groups.haunts(GROUP);
-    let stranger = |oracle: &mut Oracle| oracle.groups.stirs(GROUP, Some("another"));
+    let lost = |oracle: &mut Oracle| oracle.groups.membership_response_lost(GROUP);
+    let stranger = |oracle: &mut Oracle| oracle.groups.membership_request(GROUP, Some("another"));
     let happens: [&dyn Fn(&mut Oracle); 4] = [&joins, &joined, &lost, &stranger];
     for (at, happens) in happens.into_iter().enumerate() {
         assert_eq!(turned_away(happens, 500), None, "{at}");
@@ -207,8 +207,8 @@ fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
 #[test]
 fn a_group_that_does_not_settle_is_found() {
     let mut oracle = Oracle::default();
-    oracle.left_alone(GROUP, None);
+    oracle.final_progress(GROUP, None);
     assert_eq!(found(&oracle), None);
-    oracle.left_alone(GROUP, Some("nobody reads".to_string()));
+    oracle.final_progress(GROUP, Some("nobody reads".to_string()));
     assert_eq!(found(&oracle), Some(Promise::GroupSettles));
 }

@@ -22,7 +22,7 @@ mod wanted;
 use super::coordinator::Effect;
 use super::group::{Turn, unknown_member};
 use super::member::Call;
-use super::requests::{ConsumerHeartbeat, Heard, Leave};
+use super::requests::{ConsumerHeartbeat, HeartbeatResponse, Leave};
 use crate::offsets::Entry;
 use assignor::Assignor;
 use flumen_model::{Code, Error, Mono, PartitionNumber, Result, TopicId};
@@ -162,7 +162,7 @@ impl ConsumerGroup {
     }
 
     /// How many members are to be heard of by this protocol.
-    pub(super) fn beating(&self) -> usize {
+    pub(super) fn heartbeating(&self) -> usize {
         self.members.values().filter(|member| member.classic.is_none()).count()
     }
 
@@ -175,7 +175,7 @@ impl ConsumerGroup {
     }
 
     /// Takes in what a member says of itself. Its answer is an effect.
-    pub(super) fn beat(
+    pub(super) fn consumer_heartbeat(
         &mut self,
         turn: &mut Turn<'_>,
         call: Call,
@@ -196,9 +196,13 @@ impl ConsumerGroup {
                 } else {
                     self.remove(turn, &id)
                 }
-                let heard =
-                    Heard { member: id, epoch: request.epoch, again_ms: turn.beat_ms, assigned: None };
-                turn.out.push(Effect::Heard(call, Ok(heard)));
+                let response = HeartbeatResponse {
+                    member: id,
+                    epoch: request.epoch,
+                    heartbeat_interval_ms: turn.heartbeat_ms,
+                    assigned: None,
+                };
+                turn.out.push(Effect::HeartbeatResponse(call, Ok(response)));
                 self.share(turn);
                 return Ok(());
             }
@@ -241,7 +245,10 @@ impl ConsumerGroup {
         let holder = request.instance.as_ref().and_then(|instance| self.statics.get(&**instance)).cloned();
         if let Some(holder) = holder.filter(|holder| **holder != *id) {
             let old = &self.members[&holder];
-            if old.classic.is_none() && old.is_guess && turn.now < old.heard_by(turn.beat_ms) {
+            if old.classic.is_none()
+                && old.is_guess
+                && turn.now < old.first_heartbeat_deadline(turn.heartbeat_ms)
+            {
                 let message = "whoever has the static name may live: it has a moment to say so";
                 return Err(Error::new(Code::NotReady, message));
             }

@@ -9,7 +9,8 @@ use super::consumer_settings::ConsumerSettings;
 use super::group::{Group, Turn, unknown_member};
 use super::member::Call;
 use super::requests::{
-    CommitOffsets, ConsumerHeartbeat, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, SyncGroup, Synced,
+    CommitOffsets, ConsumerHeartbeat, Heartbeat, HeartbeatResponse, Join, JoinGroup, LeaveGroup, SyncGroup,
+    Synced,
 };
 use crate::metadata::MetadataView;
 use crate::offsets::{AllSettings, Generation, Protocol, SubscriptionName};
@@ -95,7 +96,7 @@ pub enum Effect {
     /// Answer a sync.
     Synced(Call, Result<Synced>),
     /// Answer a [`ConsumerHeartbeat`].
-    Heard(Call, Result<Heard>),
+    HeartbeatResponse(Call, Result<HeartbeatResponse>),
     /// Commit the generation, then call [`Coordinator::stored`].
     Store {
         /// The group.
@@ -134,12 +135,12 @@ struct Seat {
     wake: Option<Mono>,
     bytes: u64,
     /// Members to whom the coordinator gives their partitions.
-    beating: usize,
+    heartbeating: usize,
 }
 
 impl Seat {
     fn new(group: Kind) -> Seat {
-        Seat { group, wake: None, bytes: 0, beating: 0 }
+        Seat { group, wake: None, bytes: 0, heartbeating: 0 }
     }
 
     fn is_empty(&self) -> bool {
@@ -156,7 +157,7 @@ pub struct Coordinator {
     /// What all members take.
     bytes: u64,
     /// Of all groups.
-    beating: usize,
+    heartbeating: usize,
     topics: MetadataView,
     group_settings: AllSettings,
     matching: MatchBudget,
@@ -171,7 +172,7 @@ impl Coordinator {
             groups: BTreeMap::new(),
             wakes: BTreeSet::new(),
             bytes: 0,
-            beating: 0,
+            heartbeating: 0,
             topics: MetadataView::default(),
             group_settings: AllSettings::default(),
             matching: MatchBudget::default(),
@@ -296,7 +297,7 @@ impl Coordinator {
         stored: Option<&Generation>,
     ) {
         if let Err(error) = self.try_heartbeat(now, call, request, chance, stored) {
-            self.out.push(Effect::Heard(call, Err(error)));
+            self.out.push(Effect::HeartbeatResponse(call, Err(error)));
         }
     }
 
@@ -338,7 +339,7 @@ impl Coordinator {
                 *group = Kind::Consumer(upgraded(classic, turn, &request)?);
             }
             match group {
-                Kind::Consumer(group) => group.beat(turn, call, request, chance),
+                Kind::Consumer(group) => group.consumer_heartbeat(turn, call, request, chance),
                 Kind::Classic(_) => unreachable!("it was just made another one"),
             }
         })
@@ -422,18 +423,18 @@ impl Coordinator {
     ) -> Option<T> {
         let seat = self.groups.get_mut(name)?;
         let wanted =
-            i32::try_from(self.beating).unwrap_or(i32::MAX).saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS);
+            i32::try_from(self.heartbeating).unwrap_or(i32::MAX).saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS);
         let (min, max) = CONSUMER_HEARTBEAT_MS;
         let own = settings_of(&self.group_settings, name);
-        let beat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
+        let heartbeat_ms = own.heartbeat_ms().unwrap_or(wanted.clamp(min, max));
         let mut turn = Turn {
             now: now.mono,
             wall: now.wall,
             settings: &self.settings,
             name,
             topics: &self.topics,
-            beat_ms,
-            wait_ms: wanted.clamp(CONSUMER_WAITING_MS_MIN, max).min(beat_ms),
+            heartbeat_ms,
+            wait_ms: wanted.clamp(CONSUMER_WAITING_MS_MIN, max).min(heartbeat_ms),
             session_ms: own.session_ms(),
             matching: &mut self.matching,
             out: &mut self.out,
@@ -453,9 +454,10 @@ impl Coordinator {
     fn settle(&mut self, name: &SubscriptionName) {
         let Some(seat) = self.groups.get_mut(name) else { return };
         let (bytes, wake) = either!(&seat.group, group => (group.bytes(), group.next_wake()));
-        let beating = if let Kind::Consumer(group) = &seat.group { group.beating() } else { 0 };
+        let heartbeating = if let Kind::Consumer(group) = &seat.group { group.heartbeating() } else { 0 };
         self.bytes = self.bytes + bytes - std::mem::replace(&mut seat.bytes, bytes);
-        self.beating = self.beating + beating - std::mem::replace(&mut seat.beating, beating);
+        self.heartbeating =
+            self.heartbeating + heartbeating - std::mem::replace(&mut seat.heartbeating, heartbeating);
         if wake != seat.wake {
             let old = std::mem::replace(&mut seat.wake, wake);
             old.map(|at| self.wakes.remove(&(at, name.clone())));

@@ -29,7 +29,7 @@ pub(super) struct Turn<'a> {
     pub(super) name: &'a SubscriptionName,
     pub(super) topics: &'a MetadataView,
     /// When a member is to be heard of again that the coordinator gives its partitions, in ms; and one that waits for some.
-    pub(super) beat_ms: i32,
+    pub(super) heartbeat_ms: i32,
     pub(super) wait_ms: i32,
     /// The session timeout of such a member.
     pub(super) session_ms: i32,
@@ -50,7 +50,7 @@ impl Turn<'_> {
     pub(super) fn refuse(&mut self, call: Call, is_classic: bool, error: Error) {
         match is_classic {
             true => self.joined(call, Err(error)),
-            false => self.out.push(Effect::Heard(call, Err(error))),
+            false => self.out.push(Effect::HeartbeatResponse(call, Err(error))),
         }
     }
 }

@@ -344,13 +344,13 @@ pub struct ConsumerHeartbeat {
 
 /// What a member is told.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct HeartbeatResponse {
     /// The member's id.
     pub member: Box<str>,
     /// Its epoch from now on.
     pub epoch: i32,
     /// It shall be heard of again after so many ms.
-    pub again_ms: i32,
+    pub heartbeat_interval_ms: i32,
     /// All partitions that it shall have from now on; `None` when they are the same.
     pub assigned: Option<Assigned>,
 }
@@ -486,10 +486,10 @@ questions! {
     DescribeGroups -> Vec<Result<GroupDescription>>;
     DeleteGroups -> Vec<Result<()>>;
     DeleteOffsets -> Vec<Result<()>>;
-    ConsumerHeartbeat -> Heard;
+    ConsumerHeartbeat -> HeartbeatResponse;
     ListConsumerGroups -> Vec<(Box<str>, ConsumerStatus)>;
     DescribeConsumerGroups -> Vec<Result<ConsumerGroupDescription>>;
-    ShareHeartbeat -> Heard;
+    ShareHeartbeat -> HeartbeatResponse;
     DescribeShareGroups -> Vec<Result<ShareGroupDescription>>;
     AlterShareGroup -> ShareGroup;
     ClearOffsets -> ();

@@ -17,9 +17,10 @@ use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, Answer, Ask, ClearOffsets, CommitOffsets, CommittedOffset,
     ConsumerDescription, ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus,
     DeleteGroups, DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, GroupStatus, Heard, Heartbeat, Join, JoinGroup, Joined, JoinedMember,
-    Leave, LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription, Protocol,
-    ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced, TopicOffsets,
+    GroupDescription, GroupListing, GroupStatus, Heartbeat, HeartbeatResponse, Join, JoinGroup, Joined,
+    JoinedMember, Leave, LeaveGroup, ListConsumerGroups, ListGroupSettings, ListGroups, MemberDescription,
+    Protocol, ShareChange, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
+    TopicOffsets,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::offsets::{Entry, OffsetAndMetadata};
@@ -176,7 +177,7 @@ structs! {
     ConsumerHeartbeat {
         group member epoch instance client_id client_host rebalance_timeout_ms topics pattern assignor owned
     }
-    Heard { member epoch again_ms assigned }
+    HeartbeatResponse { member epoch heartbeat_interval_ms assigned }
     DescribeConsumerGroups { groups }
     ConsumerGroupDescription { status epoch assignment_epoch assignor members }
     ConsumerDescription { member instance epoch client_id client_host topics pattern assigned target is_classic }

@@ -17,8 +17,9 @@ use flumen_engine::groups::{
     AlterGroupSettings, AlterShareGroup, ClearOffsets, CommitOffsets, CommittedOffset,
     ConsumerGroupDescription, ConsumerHeartbeat, ConsumerSettings, ConsumerStatus, DeleteGroups,
     DeleteOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, FetchOffsets,
-    GroupDescription, GroupListing, Heard, Heartbeat, Join, JoinGroup, LeaveGroup, ListConsumerGroups,
-    ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat, SyncGroup, Synced,
+    GroupDescription, GroupListing, Heartbeat, HeartbeatResponse, Join, JoinGroup, LeaveGroup,
+    ListConsumerGroups, ListGroupSettings, ListGroups, ShareGroup, ShareGroupDescription, ShareHeartbeat,
+    SyncGroup, Synced,
 };
 use flumen_engine::metadata::Command;
 use flumen_engine::producers::ProducerState;
@@ -83,7 +84,7 @@ archived! {
     // Answers.
     DefaultsResponse, Vec<Result<Option<u32>>>, Vec<(String, ConsumerSettings)>,
     Vec<Holding>, LedThere, OutOfSyncReport, Progress,
-    Error, (), u64, ProducerId, Join, Synced, Heard,
+    Error, (), u64, ProducerId, Join, Synced, HeartbeatResponse,
     Vec<Result<(Option<Offset>, UnixMillis)>>, Vec<Result<Option<(u32, Offset)>>>, Vec<Result<Offset>>,
     Vec<Result<u32>>, Vec<Result<Described>>, Vec<Result<QueueStatus>>, Vec<Result<u64>>, Vec<Result<Vec<ProducerState>>>, Vec<Result<()>>,
     Vec<CommittedOffset>, Vec<GroupListing>, Vec<Result<GroupDescription>>,

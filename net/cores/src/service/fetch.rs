@@ -129,7 +129,7 @@ impl<B: IoBackend> ShardService<B> {
             && let Some(news) = found.news()
             && let Some(router) = self.router.upgrade()
         {
-            router.tell(found.request.ticket, news);
+            router.report_fetch_progress(found.request.ticket, news);
         }
         is_enough
     }

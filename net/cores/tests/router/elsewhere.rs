@@ -44,7 +44,7 @@ impl Elsewhere {
 }
 
 fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
-    node.router.hear(
+    node.router.receive(
         0,
         Message::Led(
             flumen_cores::Witness::Shard(ShardId(0)),

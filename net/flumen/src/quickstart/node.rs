@@ -2,7 +2,7 @@
 //! own.
 
 use crate::config::{Config, NATIVE_PORT};
-use crate::start::{Running, launch};
+use crate::start::{RunningNode, launch};
 use crate::verbs::node_client::NodeClient;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
@@ -19,7 +19,7 @@ const PARTITIONS_PER_SHARD: u32 = 2;
 /// A node that serves.
 pub(crate) struct Node {
     /// It, on threads of its own.
-    pub(crate) running: Running,
+    pub(crate) running: RunningNode,
     /// Where it listens.
     pub(crate) address: SocketAddr,
     /// Where its data lies.
@@ -88,7 +88,7 @@ impl Node {
     }
 }
 
-fn serve(config: &Config) -> Result<(Running, SocketAddr)> {
+fn serve(config: &Config) -> Result<(RunningNode, SocketAddr)> {
     let running = launch(config)?;
     match running.ready() {
         Ok(listening) => Ok((running, listening.native)),

@@ -3,7 +3,7 @@
 
 use super::source::Source;
 use super::witness::partition_of;
-use crate::start::Running;
+use crate::start::RunningNode;
 use crate::verbs::node_client::settings;
 use flumen_bench::floor::blocking::Blocking;
 use flumen_bench::floor::{FileSizes, Pins, Stage};
@@ -121,7 +121,7 @@ impl<'a> Publisher<'a> {
     pub(crate) fn fast(
         &mut self,
         enough: Enough,
-        running: &Running,
+        running: &RunningNode,
         acked: &AtomicU64,
         mut tell: impl FnMut(f64),
     ) -> Result<(u64, Duration)> {

@@ -63,20 +63,20 @@ impl<B: IoBackend> Connection<B> {
             assignor: owned_option(&request.server_assignor),
             owned: has,
         };
-        let heard = match self.router().call_coordinator(coordinator_request).await {
-            Ok(heard) => heard,
+        let result = match self.router().call_coordinator(coordinator_request).await {
+            Ok(result) => result,
             Err(error) => return refused(code_on(Api::ConsumerGroupHeartbeat, &error), &error.message),
         };
-        let assignment = heard.assigned.map(|assigned| {
+        let assignment = result.assigned.map(|assigned| {
             let topics = assigned.into_iter().map(|(topic, partitions)| {
                 TopicPartitions::default().with_topic_id(topic.0).with_partitions(numbers(partitions))
             });
             Assignment::default().with_topic_partitions(topics.collect())
         });
         ConsumerGroupHeartbeatResponse::default()
-            .with_member_id(Some(text(heard.member)))
-            .with_member_epoch(heard.epoch)
-            .with_heartbeat_interval_ms(heard.again_ms)
+            .with_member_id(Some(text(result.member)))
+            .with_member_epoch(result.epoch)
+            .with_heartbeat_interval_ms(result.heartbeat_interval_ms)
             .with_assignment(assignment)
     }
 

@@ -123,8 +123,8 @@ impl<B: IoBackend> Connection<B> {
             member: owned(&request.member_id),
             instance: owned_option(&request.group_instance_id),
         };
-        let heard = self.router().call_coordinator(coordinator_request).await;
-        HeartbeatResponse::default().with_error_code(code_of(Api::Heartbeat, &heard))
+        let result = self.router().call_coordinator(coordinator_request).await;
+        HeartbeatResponse::default().with_error_code(code_of(Api::Heartbeat, &result))
     }
 
     pub(super) async fn leave_group(

@@ -152,7 +152,7 @@ impl<B: IoBackend> Connection<B> {
             Err(error) => return Err(code_on(Api::Metadata, &error)),
             Ok(()) => {}
         }
-        self.hear_of(name, 1).await;
+        self.wait_for_topic(name, 1).await;
         Ok(())
     }
 

@@ -61,7 +61,7 @@ impl<B: IoBackend> Connection<B> {
         response
             .with_member_id(Some(text(told.member)))
             .with_member_epoch(told.epoch)
-            .with_heartbeat_interval_ms(told.again_ms)
+            .with_heartbeat_interval_ms(told.heartbeat_interval_ms)
             .with_assignment(assignment)
     }
 

@@ -122,7 +122,7 @@ impl<B: IoBackend> Connection<B> {
         let create = CreateTopic { name, partitions, replicas, settings, rehearse };
         self.router().call_controller(create).await.map_err(told)?;
         if !rehearse {
-            self.hear_of(requested.name.as_str(), 1).await;
+            self.wait_for_topic(requested.name.as_str(), 1).await;
             let assignments =
                 requested.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
             self.follow_assignments(&requested.name, assignments).await.map_err(misplaced)?;
@@ -154,7 +154,7 @@ impl<B: IoBackend> Connection<B> {
         let id = self.view().topic(name.as_str()).map_or(TopicId(uuid::Uuid::nil()), |topic| topic.id);
         let deleted = self.router().call_controller(DeleteTopic(name.as_str().to_owned())).await;
         if deleted.is_ok() {
-            self.hear_no_more_of(id).await;
+            self.wait_for_topic_deletion(id).await;
         }
         deletion(Some(name), id, outcome(Api::DeleteTopics, &deleted))
     }
@@ -172,7 +172,7 @@ impl<B: IoBackend> Connection<B> {
             Err(error) if error.code == Code::UnknownTopic => (codes::UNKNOWN_TOPIC_ID, None),
             Err(error) => outcome(Api::DeleteTopics, &Err::<(), _>(error)),
             Ok(()) => {
-                self.hear_no_more_of(id).await;
+                self.wait_for_topic_deletion(id).await;
                 (codes::NONE, None)
             }
         };
@@ -217,7 +217,7 @@ impl<B: IoBackend> Connection<B> {
         let grown = self.router().call_controller(GrowTopic { name, partitions, rehearse }).await;
         let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
         if grown.is_ok() && !rehearse {
-            self.hear_of(requested.name.as_str(), partitions as usize).await;
+            self.wait_for_topic(requested.name.as_str(), partitions as usize).await;
             let assignments = requested.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
             if let Err(error) =
                 self.follow_assignments(&requested.name, (0..requested.count).rev().zip(assignments)).await

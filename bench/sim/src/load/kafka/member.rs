@@ -129,7 +129,7 @@ impl MemberAtWork {
         let mut behind = self.behind();
         while !behind.is_empty() && !self.shared.is_over() {
             if self.backend.now() >= until {
-                return self.shared.lock().oracle.left_alone(GROUP, Some(behind.join(", ")));
+                return self.shared.lock().oracle.final_progress(GROUP, Some(behind.join(", ")));
             }
             self.beat_in_time().await;
             if self.own.lock().belonging.is_none() {

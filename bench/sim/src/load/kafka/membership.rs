@@ -74,7 +74,7 @@ impl MemberAtWork {
         let is_new = self.own.lock().id.is_empty();
         let instance = self.own.instance.clone();
         let returning = instance.as_deref().filter(|_| is_new);
-        self.shared.lock().oracle.groups.stirs(GROUP, returning);
+        self.shared.lock().oracle.groups.membership_request(GROUP, returning);
         let joined = self.request_join().await;
         let now = self.backend.now().0;
         self.shared.lock().story.say(now, || {
@@ -97,12 +97,12 @@ impl MemberAtWork {
         let mut sim = self.shared.lock();
         let groups = &mut sim.oracle.groups;
         let Some(joined) = joined else {
-            groups.stirred(GROUP, returning, None);
-            groups.haunts(GROUP);
+            groups.membership_response(GROUP, returning, None);
+            groups.membership_response_lost(GROUP);
             return None;
         };
         if joined.error_code != codes::NONE {
-            groups.stirred(GROUP, returning, None);
+            groups.membership_response(GROUP, returning, None);
             if is_stranger(joined.error_code) {
                 self.own.lock().id.clear();
             }
@@ -116,7 +116,7 @@ impl MemberAtWork {
             };
             groups.formed(GROUP, joined.generation_id, joined.members.iter().map(who), now);
         }
-        groups.stirred(GROUP, returning, Some(joined.generation_id));
+        groups.membership_response(GROUP, returning, Some(joined.generation_id));
         sim.stats.count("joins", 1);
         Some((joined, leads))
     }
@@ -223,7 +223,7 @@ impl MemberAtWork {
             if std::mem::take(&mut self.has_returned) {
                 sim.stats.count("members that a restart did not disturb", 1);
             }
-            return sim.oracle.groups.heard(GROUP, by, requested_at);
+            return sim.oracle.groups.contact(GROUP, by, requested_at);
         }
         if !turns_away(code) {
             return;
@@ -251,18 +251,18 @@ impl MemberAtWork {
                 request.with_members(vec![MemberIdentity::default().with_member_id(text(&member))])
             }
         };
-        self.shared.lock().oracle.groups.stirs(GROUP, None);
+        self.shared.lock().oracle.groups.membership_request(GROUP, None);
         let response = self.coordinator.request(Api::LeaveGroup, &request, REQUEST_TIMEOUT).await;
         let response: Option<LeaveGroupResponse> = response;
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("members that left", 1);
         let groups = &mut sim.oracle.groups;
-        groups.stirred(GROUP, None, None);
+        groups.membership_response(GROUP, None, None);
         let single =
             |response: &LeaveGroupResponse| response.members.iter().all(|one| one.error_code == codes::NONE);
         match response {
-            None => groups.haunts(GROUP),
+            None => groups.membership_response_lost(GROUP),
             Some(response) if response.error_code == codes::NONE && single(&response) => {
                 groups.left(GROUP, &member, now);
             }

@@ -30,7 +30,7 @@ struct Commit {
 pub(super) struct Part {
     pub(super) key: PartKey,
     pub(super) name: Named,
-    pub(super) born_at: u64,
+    pub(super) created_at: u64,
 }
 
 /// All commits of a group that a position may come from.
@@ -91,7 +91,8 @@ impl Commits {
         };
         let is_replaced = |one: &Commit| {
             one.over_at.is_some_and(|over| {
-                over < part.born_at || commits.iter().filter(settled).any(|newer| over <= newer.requested_at)
+                over < part.created_at
+                    || commits.iter().filter(settled).any(|newer| over <= newer.requested_at)
             })
         };
         let may_be = |commit: &&Commit| {

@@ -13,7 +13,7 @@ use super::{Life, Oracle, PartKey};
 use committed::Commits;
 use fenced::Fences;
 use owner::Owners;
-use stays::Stays;
+use stays::RebalanceCauses;
 use std::collections::BTreeMap;
 
 /// A partition as groups name it, whatever life its topic's name is in.
@@ -42,7 +42,7 @@ struct Group {
     owners: Owners,
     fences: Fences,
     commits: Commits,
-    stays: Stays,
+    rebalances: RebalanceCauses,
 }
 
 /// All groups.
@@ -61,7 +61,7 @@ impl Groups {
 
     /// A node begins to start: the sessions of its groups begin anew, later than now.
     pub fn node_starts(&mut self, now: u64) {
-        self.0.values_mut().for_each(|group| group.stays.node_starts(now));
+        self.0.values_mut().for_each(|group| group.rebalances.node_starts(now));
     }
 
     /// The process is gone, and with it everything that was under way.
@@ -69,24 +69,24 @@ impl Groups {
         for group in self.0.values_mut() {
             group.commits.end_all(now);
             group.fences.process_gone();
-            group.stays.process_gone(now);
+            group.rebalances.process_gone(now);
         }
     }
 
     /// Something is asked that may make the group rebalance: a join, or a member's leave. `returning` is the name of a
     /// static member that joins without an id.
-    pub fn stirs(&mut self, group: &str, returning: Option<&str>) {
-        self.group(group).stays.stirs(returning);
+    pub fn membership_request(&mut self, group: &str, returning: Option<&str>) {
+        self.group(group).rebalances.membership_request(returning);
     }
 
     /// That has ended: with the generation that the member joined, or with anything else.
-    pub fn stirred(&mut self, group: &str, returning: Option<&str>, generation: Option<i32>) {
-        self.group(group).stays.stirred(returning, generation);
+    pub fn membership_response(&mut self, group: &str, returning: Option<&str>, generation: Option<i32>) {
+        self.group(group).rebalances.membership_response(returning, generation);
     }
 
     /// No answer came to a join or a leave: it may be carried out as long as the node lives.
-    pub fn haunts(&mut self, group: &str) {
-        self.group(group).stays.haunts();
+    pub fn membership_response_lost(&mut self, group: &str) {
+        self.group(group).rebalances.membership_response_lost();
     }
 
     /// A member left, and was told so.
@@ -104,15 +104,15 @@ impl Groups {
         now: u64,
     ) {
         let of = self.group(group);
-        if of.stays.is_made_anew(generation, now) {
+        if of.rebalances.is_recreated(generation, now) {
             (of.owners, of.fences) = (Owners::default(), Fences::default());
         }
-        of.stays.formed(generation, members);
+        of.rebalances.formed(generation, members);
     }
 
     /// A member asked something at `asked_at` that was granted as to a living one.
-    pub fn heard(&mut self, group: &str, by: &Credentials, requested_at: u64) {
-        self.group(group).stays.heard(by, requested_at);
+    pub fn contact(&mut self, group: &str, by: &Credentials, requested_at: u64) {
+        self.group(group).rebalances.contact(by, requested_at);
     }
 
     /// Positions are to be committed.
@@ -139,12 +139,12 @@ impl Oracle {
         let of = self.groups.group(group);
         of.owners.assigned(group, to, partitions, &mut self.findings);
         of.fences.assigned(to, now);
-        of.stays.assigned(to, requested_at, session);
+        of.rebalances.assigned(to, requested_at, session);
     }
 
     /// A living member was told that it must join again, or that it is none.
     pub fn turned_away(&mut self, group: &str, member: &Credentials, now: u64) {
-        self.groups.group(group).stays.turned_away(group, member, now, &mut self.findings);
+        self.groups.group(group).rebalances.turned_away(group, member, now, &mut self.findings);
     }
 
     /// Positions that were asked for at `asked_at` are committed.
@@ -171,7 +171,7 @@ impl Oracle {
         let run = self.topics.run(key.topic);
         if run.life == Life::Live {
             let part =
-                committed::Part { key, name: (run.name.clone(), key.number), born_at: run.requested_at };
+                committed::Part { key, name: (run.name.clone(), key.number), created_at: run.requested_at };
             let commits = &self.groups.group(group).commits;
             commits.found(group, &part, found, (requested_at, now), &mut self.findings);
         }
@@ -187,7 +187,7 @@ impl Oracle {
     }
 
     /// A group was left alone when all faults had ended; `left` says what it has not come to.
-    pub fn left_alone(&mut self, group: &str, left: Option<String>) {
+    pub fn final_progress(&mut self, group: &str, left: Option<String>) {
         settles::judge(group, left, &mut self.findings);
     }
 }

@@ -69,9 +69,9 @@ impl Member {
     }
 
     /// When a member that was taken over has been heard of, if it lives.
-    pub(super) fn heard_by(&self, beat_ms: i32) -> Mono {
+    pub(super) fn first_heartbeat_deadline(&self, heartbeat_ms: i32) -> Mono {
         let since = self.alive_until.0.saturating_sub(millis(self.session_ms).as_nanos() as u64);
-        Mono(since).plus(millis(beat_ms))
+        Mono(since).plus(millis(heartbeat_ms))
     }
 
     /// Whether it has what it shall have; else it waits for others to give it up.

@@ -7,7 +7,7 @@ use super::share::{Place, Share, by_topic};
 use crate::groups::coordinator::Effect;
 use crate::groups::group::Turn;
 use crate::groups::member::millis;
-use crate::groups::requests::Heard;
+use crate::groups::requests::HeartbeatResponse;
 use flumen_model::Mono;
 
 impl ConsumerGroup {
@@ -24,13 +24,13 @@ impl ConsumerGroup {
             turn.out.push(Effect::Joined(waiting.call, Ok(joined)));
             return;
         }
-        let heard = Heard {
+        let response = HeartbeatResponse {
             member: id.into(),
             epoch: member.epoch,
-            again_ms: if member.is_complete() { turn.beat_ms } else { turn.wait_ms },
+            heartbeat_interval_ms: if member.is_complete() { turn.heartbeat_ms } else { turn.wait_ms },
             assigned: (waiting.tells_all || is_changed).then(|| by_topic(member.assigned.keys())),
         };
-        turn.out.push(Effect::Heard(waiting.call, Ok(heard)));
+        turn.out.push(Effect::HeartbeatResponse(waiting.call, Ok(response)));
     }
 
     /// Takes a member one step towards its target, by what it says it has, and tells whether its partitions changed.

@@ -5,7 +5,7 @@ use super::{ShareGroup, ShareHeartbeat};
 use crate::groups::group::unknown_member;
 use crate::groups::member::millis;
 use crate::groups::{
-    Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, Heard, Settings,
+    Assigned, ConsumerDescription, ConsumerGroupDescription, ConsumerStatus, HeartbeatResponse, Settings,
 };
 use crate::metadata::MetadataView;
 use flumen_model::node::limits::{
@@ -144,18 +144,23 @@ impl ShareMembers {
     ///
     /// # Errors
     /// As [`ShareHeartbeat::joins`]; a member that is not known, an epoch that it was never told, a group that is full.
-    pub fn hear(
+    pub fn heartbeat(
         &mut self,
         now: Mono,
         request: &ShareHeartbeat,
         stored: &ShareGroup,
         topics: &MetadataView,
         bounds: &Settings,
-    ) -> Result<Heard> {
+    ) -> Result<HeartbeatResponse> {
         let (joins, id) = (request.joins()?, request.member.as_str());
         if request.epoch == LEAVES {
             self.remove(&request.group, id);
-            return Ok(Heard { member: id.into(), epoch: LEAVES, again_ms: 0, assigned: None });
+            return Ok(HeartbeatResponse {
+                member: id.into(),
+                epoch: LEAVES,
+                heartbeat_interval_ms: 0,
+                assigned: None,
+            });
         }
         if !joins && request.epoch > self.member(request).ok_or_else(unknown_member)?.epoch {
             return Err(Error::new(
@@ -175,13 +180,14 @@ impl ShareMembers {
         }
         (member.as_of, member.gone_at) = (as_of, now.plus(millis(stored.session_ms())));
         // An older epoch says that an answer was lost.
-        let is_news = request.epoch != member.epoch || request.topics.is_some();
-        let again_ms = self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
-        Ok(Heard {
+        let sends_assignment = request.epoch != member.epoch || request.topics.is_some();
+        let heartbeat_interval_ms =
+            self.count.saturating_mul(CONSUMER_HEARTBEAT_EVERY_MS).max(CONSUMER_HEARTBEAT_MS.0);
+        Ok(HeartbeatResponse {
             member: id.into(),
             epoch: member.epoch,
-            again_ms: again_ms.min(stored.heartbeat_ms_max()),
-            assigned: is_news.then(|| member.assigned()),
+            heartbeat_interval_ms: heartbeat_interval_ms.min(stored.heartbeat_ms_max()),
+            assigned: sends_assignment.then(|| member.assigned()),
         })
     }
 

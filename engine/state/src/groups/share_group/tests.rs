@@ -1,7 +1,7 @@
 //! What members are told, what settings may be, and how a group is stored.
 
 use super::*;
-use crate::groups::{Heard, Settings};
+use crate::groups::{HeartbeatResponse, Settings};
 use crate::metadata::{Command, CreateTopic, Init, Metadata, MetadataView, ReplicationFactor};
 use crate::shares::Start;
 use flumen_model::Mono;
@@ -26,7 +26,12 @@ fn jobs(partitions: u32) -> MetadataView {
     metadata.view()
 }
 
-fn beat(members: &mut ShareMembers, topics: &MetadataView, number: usize, epoch: i32) -> Result<Heard> {
+fn beat(
+    members: &mut ShareMembers,
+    topics: &MetadataView,
+    number: usize,
+    epoch: i32,
+) -> Result<HeartbeatResponse> {
     let request = ShareHeartbeat {
         group: "crew".into(),
         member: number.to_string(),
@@ -36,7 +41,7 @@ fn beat(members: &mut ShareMembers, topics: &MetadataView, number: usize, epoch:
         topics: (epoch == 0).then(|| vec!["jobs".into()]),
     };
     let bounds = Settings { members_max: 350, ..Settings::of(&Limits::simulation()) };
-    members.hear(Mono(0), &request, &ShareGroup::default(), topics, &bounds)
+    members.heartbeat(Mono(0), &request, &ShareGroup::default(), topics, &bounds)
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(super) struct Node {
     calls: u64,
     pub(super) joins: BTreeMap<Call, Result<Join>>,
     pub(super) syncs: BTreeMap<Call, Result<Synced>>,
-    pub(super) heard: BTreeMap<Call, Result<Heard>>,
+    pub(super) response: BTreeMap<Call, Result<HeartbeatResponse>>,
     topics: MetadataView,
     /// Writes wait in `writes` until they are let go.
     pub(super) is_slow: bool,
@@ -89,7 +89,7 @@ impl Node {
             calls: 0,
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            response: BTreeMap::new(),
             topics: MetadataView::default(),
             is_slow: false,
             writes: Vec::new(),
@@ -101,7 +101,7 @@ impl Node {
         self.coordinator = Coordinator::new(settings);
         self.coordinator.know(self.topics.clone());
         self.offsets = Offsets::restore(&self.offsets.snapshot()).expect("its own bytes");
-        (self.joins, self.syncs, self.heard, self.writes) = Default::default();
+        (self.joins, self.syncs, self.response, self.writes) = Default::default();
         for (name, subscription) in self.offsets.subscriptions().filter(|(_, of)| of.has_members()) {
             self.coordinator.restore(self.now, name, subscription.generation().expect("it has members"));
         }
@@ -161,7 +161,9 @@ impl Node {
                 let known = match effect {
                     Effect::Joined(call, response) => self.joins.insert(call, response).map(|_| ()),
                     Effect::Synced(call, response) => self.syncs.insert(call, response).map(|_| ()),
-                    Effect::Heard(call, response) => self.heard.insert(call, response).map(|_| ()),
+                    Effect::HeartbeatResponse(call, response) => {
+                        self.response.insert(call, response).map(|_| ())
+                    }
                     Effect::Store { group, generation, why } => {
                         self.writes.push(Write { group, generation, why });
                         None

@@ -57,9 +57,9 @@ fn what_no_member_may_ask_is_refused() {
 fn a_member_without_an_id_is_given_one() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 1)]);
-    let heard = node.told(joins(""));
-    assert_eq!((heard.member.len(), heard.epoch), (36, 2));
-    assert_eq!(node.step(lives(&heard.member, 2)), (2, None));
+    let response = node.told(joins(""));
+    assert_eq!((response.member.len(), response.epoch), (36, 2));
+    assert_eq!(node.step(lives(&response.member, 2)), (2, None));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn an_expression_finds_whole_names_also_of_topics_that_come_later() {
     let mut topics = Topics::of(&mut node, &[("orders", 1), ("orders-eu", 1), ("mail", 1)]);
     let by_pattern =
         |pattern: &str| ConsumerHeartbeat { topics: None, pattern: Some(pattern.into()), ..joins("a") };
-    let of = |heard: Heard| heard.assigned.map_or(0, |assigned| assigned.len());
+    let of = |response: HeartbeatResponse| response.assigned.map_or(0, |assigned| assigned.len());
     assert_eq!(of(node.told(by_pattern("order"))), 0, "a part of a name is none");
     assert_eq!(of(node.told(by_pattern("orders|mail"))), 2);
     assert_eq!(of(node.told(by_pattern(r"^orders.*"))), 2);
@@ -176,15 +176,15 @@ fn nobody_is_told_a_target_before_it_is_durable() {
     node.is_slow = true;
     let joined = node.beat(joins("b"));
     node.pass(1);
-    assert!(!node.heard.contains_key(&joined));
+    assert!(!node.response.contains_key(&joined));
     assert_eq!(node.step(lives("a", 2)), (2, None), "the old target holds, and nobody waits for the new one");
     node.write_one(Err(failed()));
-    assert_eq!(node.heard[&joined].as_ref().expect_err("it cannot be kept").code, Code::LogFailed);
+    assert_eq!(node.response[&joined].as_ref().expect_err("it cannot be kept").code, Code::LogFailed);
     assert_eq!(node.refused(lives("b", 2)), Code::UnknownMember, "it never was a member");
     let again = node.beat(joins("b"));
     node.pass(1_000);
     node.write_one(Ok(()));
-    assert_eq!(node.heard[&again].as_ref().expect("it is durable").assigned, Some(vec![]));
+    assert_eq!(node.response[&again].as_ref().expect("it is durable").assigned, Some(vec![]));
     assert_eq!(node.step(lives("a", 2)).1.expect("one goes").len(), 1);
 }
 
@@ -196,7 +196,7 @@ fn where_no_room_is_left_for_a_new_target_members_go_on_and_new_groups_leave_not
     node.is_slow = true;
     let joined = node.beat(joins("a"));
     node.write_one(full());
-    assert_eq!(node.heard[&joined].as_ref().expect_err("there is no room").code, Code::LimitReached);
+    assert_eq!(node.response[&joined].as_ref().expect_err("there is no room").code, Code::LimitReached);
     node.pass(10_000);
     assert!(node.writes.is_empty() && !node.coordinator.has("g"), "nobody is left, and nothing to keep");
     node.is_slow = false;
@@ -204,9 +204,9 @@ fn where_no_room_is_left_for_a_new_target_members_go_on_and_new_groups_leave_not
     topics.grow(&mut node, "orders", 4);
     node.pass(10_000);
     node.is_slow = true;
-    let heard = node.beat(lives("a", 2));
+    let response = node.beat(lives("a", 2));
     node.write_one(full());
-    assert_eq!(node.heard[&heard].as_ref().expect("the old target holds").epoch, 2);
+    assert_eq!(node.response[&response].as_ref().expect("the old target holds").epoch, 2);
     node.pass(1_000);
     node.write_one(Ok(()));
     assert_eq!(node.step(lives("a", 2)), (3, Some(vec![0, 1, 2, 3])));
@@ -252,11 +252,11 @@ fn a_new_coordinator_lets_everybody_keep_what_he_has() {
 fn heartbeats_are_seldom_where_there_are_many_members_and_frequent_for_who_waits() {
     let mut node = Node::with(Settings { members_max: 5_000, ..settings() });
     Topics::of(&mut node, &[("orders", 2)]);
-    assert_eq!(node.told(joins("a")).again_ms, 1_000);
-    assert_eq!(node.told(joins("b")).again_ms, 200, "one will be free soon");
+    assert_eq!(node.told(joins("a")).heartbeat_interval_ms, 1_000);
+    assert_eq!(node.told(joins("b")).heartbeat_interval_ms, 200, "one will be free soon");
     node.is_slow = true;
     for number in 0..2_600 {
         node.beat(joins(&format!("m{number}")));
     }
-    assert_eq!(node.told(lives("a", 2)).again_ms, 5_000);
+    assert_eq!(node.told(lives("a", 2)).heartbeat_interval_ms, 5_000);
 }

@@ -58,16 +58,16 @@ fn a_list_of_thousands_of_names_is_matched_in_slices_and_survives_a_restart() {
     let mut topics = Topics::of(&mut node, &[("other", 1)]);
     names.iter().step_by(100).for_each(|name| topics.create(&mut node, name, 1));
     let call = node.beat(by_pattern(&names.join("|")));
-    assert!(!node.heard.contains_key(&call), "one slice does not match all topics");
+    assert!(!node.response.contains_key(&call), "one slice does not match all topics");
     let other = ConsumerHeartbeat { group: "h".into(), ..by_pattern("oth.*") };
     let other = node.beat(other);
-    assert!(node.heard[&other].is_ok(), "a small pattern does not wait for a large one");
+    assert!(node.response[&other].is_ok(), "a small pattern does not wait for a large one");
     node.pass(1);
-    let heard = node.heard[&call].clone().unwrap();
-    assert_eq!(heard.assigned.as_ref().map(Vec::len), Some(30));
+    let response = node.response[&call].clone().unwrap();
+    assert_eq!(response.assigned.as_ref().map(Vec::len), Some(30));
 
     node.restart(settings());
-    let again = ConsumerHeartbeat { owned: heard.assigned.clone(), ..lives("a", heard.epoch) };
+    let again = ConsumerHeartbeat { owned: response.assigned.clone(), ..lives("a", response.epoch) };
     assert_eq!(node.told(again).assigned, None, "nothing is revoked while the pattern is matched again");
     topics.create(&mut node, &names[1], 1);
     for _ in 0..3 {

@@ -94,15 +94,15 @@ pub(super) fn joins(member: &str) -> ConsumerHeartbeat {
 
 impl Node {
     /// Targets of large groups come some milliseconds apart.
-    fn response(&mut self, request: ConsumerHeartbeat) -> Result<Heard, Error> {
+    fn response(&mut self, request: ConsumerHeartbeat) -> Result<HeartbeatResponse, Error> {
         let call = self.beat(request);
-        while !self.heard.contains_key(&call) {
+        while !self.response.contains_key(&call) {
             self.pass(1);
         }
-        self.heard[&call].clone()
+        self.response[&call].clone()
     }
 
-    pub(super) fn told(&mut self, request: ConsumerHeartbeat) -> Heard {
+    pub(super) fn told(&mut self, request: ConsumerHeartbeat) -> HeartbeatResponse {
         self.response(request).expect("it is not refused")
     }
 
@@ -112,8 +112,8 @@ impl Node {
 
     /// A member's epoch and its partitions of the first topic it has, when it is told.
     pub(super) fn step(&mut self, request: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
-        let heard = self.told(request);
-        (heard.epoch, heard.assigned.map(numbers))
+        let response = self.told(request);
+        (response.epoch, response.assigned.map(numbers))
     }
 
     pub(super) fn consumers(&self) -> ConsumerGroupDescription {

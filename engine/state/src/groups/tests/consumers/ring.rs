@@ -74,9 +74,9 @@ impl Ring {
     /// The client takes in its answer, does what it was told, or says something.
     fn go_on(&mut self, number: usize, chance: u8) {
         if let Some(call) = self.clients[number].waits {
-            match self.node.heard.remove(&call) {
+            match self.node.response.remove(&call) {
                 None => {}
-                Some(Ok(heard)) => self.hear(number, heard),
+                Some(Ok(response)) => self.hear(number, response),
                 Some(Err(error)) => self.refused(number, error.code),
             }
             return;
@@ -102,11 +102,11 @@ impl Ring {
         }
     }
 
-    fn hear(&mut self, number: usize, heard: Heard) {
+    fn hear(&mut self, number: usize, response: HeartbeatResponse) {
         let client = &mut self.clients[number];
-        (client.waits, client.epoch) = (None, heard.epoch);
+        (client.waits, client.epoch) = (None, response.epoch);
         (client.tells_all, client.says_owned) = (false, false);
-        if let Some(assigned) = heard.assigned.map(apart) {
+        if let Some(assigned) = response.assigned.map(apart) {
             client.told = (assigned != client.reads).then_some(assigned);
         }
     }
