@@ -37,7 +37,7 @@ pub(crate) fn allowed_cpus() -> io::Result<Vec<usize>> {
 }
 
 /// Lets this thread's timers fire to the microsecond; the default slack of 50 µs is as long as a round trip.
-pub(crate) fn fine_timers() -> io::Result<()> {
+pub(crate) fn reduce_timer_slack() -> io::Result<()> {
     // SAFETY: PR_SET_TIMERSLACK takes one number and touches no memory of ours.
     let code = unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1 as libc::c_ulong) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -56,7 +56,7 @@ pub(crate) fn die_with_parent(command: &mut Command) {
 }
 
 /// Gives the calling thread, and what it starts from now on, mounts of its own: what it mounts nobody else sees.
-pub(crate) fn own_mounts() -> io::Result<()> {
+pub(crate) fn unshare_mounts() -> io::Result<()> {
     // SAFETY: unshare takes one number and touches no memory of ours.
     let code = unsafe { libc::unshare(libc::CLONE_NEWNS) };
     if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -81,12 +81,12 @@ pub(crate) fn pin_threads(pid: u32, cpus: &[usize]) -> io::Result<()> {
 }
 
 /// Lets a process that this program started stand still, or go on.
-pub(crate) fn stand_still(pid: u32, still: bool) -> io::Result<()> {
-    signal(pid, if still { libc::SIGSTOP } else { libc::SIGCONT })
+pub(crate) fn set_paused(pid: u32, paused: bool) -> io::Result<()> {
+    signal(pid, if paused { libc::SIGSTOP } else { libc::SIGCONT })
 }
 
 /// Tells a process that this program started to end by itself.
-pub(crate) fn tell_to_end(pid: u32) -> io::Result<()> {
+pub(crate) fn terminate(pid: u32) -> io::Result<()> {
     signal(pid, libc::SIGTERM)
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn free_bytes(dir: &std::path::Path) -> io::Result<u64> {
 
 /// Raises this process's limit of descriptors as far as it goes, also for the processes that it starts. Says how many
 /// that are.
-pub(crate) fn descriptors_max() -> io::Result<u64> {
+pub(crate) fn raise_open_files_limit() -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the calls write to and read from `limit` alone, which outlives them.
     let failed = unsafe {
@@ -218,15 +218,15 @@ mod tests {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let used = || cpu_time(child.id()).unwrap();
         while used() < Duration::from_millis(20) {}
-        stand_still(child.id(), true).unwrap();
+        set_paused(child.id(), true).unwrap();
         // The signal may take a moment to arrive.
-        let still = || {
+        let paused = || {
             let before = used();
             std::thread::sleep(Duration::from_millis(50));
             used() == before
         };
-        while !still() {}
-        stand_still(child.id(), false).unwrap();
+        while !paused() {}
+        set_paused(child.id(), false).unwrap();
         let before = used();
         while used() == before {}
         child.kill().unwrap();

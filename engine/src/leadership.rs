@@ -18,12 +18,12 @@ pub struct Leadership {
 
 /// What changed and was not told yet.
 #[derive(Default)]
-pub(crate) struct News {
+pub(crate) struct LeadershipUpdates {
     changed: RefCell<BTreeMap<RaftGroupId, Leadership>>,
     more: Notify,
 }
 
-impl News {
+impl LeadershipUpdates {
     pub(crate) fn add(&self, leadership: Leadership) {
         self.changed.borrow_mut().insert(leadership.raft_group, leadership);
         self.more.notify_one();

@@ -93,7 +93,7 @@ pub struct Partition<B: IoBackend> {
     watchers: RefCell<BTreeMap<usize, Watching>>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
-    told: Cell<(ReplicaId, Term)>,
+    announced: Cell<(ReplicaId, Term)>,
     /// A log start offset and the leader epoch of its batch, cached because it takes a disk read.
     pub(crate) start_epoch: Cell<Option<(Offset, u32)>>,
     pub(crate) closed: Cell<bool>,
@@ -134,7 +134,7 @@ impl<B: IoBackend> Partition<B> {
             watchers: RefCell::default(),
             dirty: Cell::new(false),
             quiesced: Cell::new(false),
-            told: Cell::default(),
+            announced: Cell::default(),
             start_epoch: Cell::default(),
             closed: Cell::new(false),
             has_left: Cell::new(false),

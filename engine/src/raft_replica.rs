@@ -22,7 +22,7 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     /// Whether the shard's clock has put it aside until something happens.
     fn quiesced(&self) -> &Cell<bool>;
     /// The leader and the term that others were told of.
-    fn told(&self) -> &Cell<(ReplicaId, Term)>;
+    fn announced(&self) -> &Cell<(ReplicaId, Term)>;
     /// These entries go to the journal now.
     fn appending(&self, _: &[Entry]) {}
     /// An entry is committed, and the log has taken it.

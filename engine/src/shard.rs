@@ -44,7 +44,7 @@ pub use status::{ReplicaLag, ShardStatus};
 use crate::ack::{Ack, Acks};
 use crate::control::{Control, Follow};
 use crate::figures::Figures;
-use crate::leadership::News;
+use crate::leadership::LeadershipUpdates;
 use crate::metadata::{self, MetadataView};
 use crate::partition::{Partition, move_log_start_command};
 use crate::raft_replica::{Peers, is_alone};
@@ -102,7 +102,7 @@ pub struct Shard<B: IoBackend> {
     /// What replicas here take from others beside messages.
     copies: CatchUpState,
     /// Who leads what, to be told.
-    news: News,
+    leadership_updates: LeadershipUpdates,
     /// The groups that need time, and that there are more.
     timed: RefCell<Vec<Timed>>,
     timed_more: Notify,
@@ -379,7 +379,7 @@ impl<B: IoBackend> Shard<B> {
         }
         self.log.close();
         self.timed_more.notify_one();
-        self.news.end();
+        self.leadership_updates.end();
         self.tended.close();
         self.progress.notify_all();
     }

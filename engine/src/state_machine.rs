@@ -67,7 +67,7 @@ pub struct ReplicatedStateMachine<B: IoBackend, M: StateMachine> {
     recent: RefCell<Recent>,
     pub(crate) dirty: Cell<bool>,
     pub(crate) quiesced: Cell<bool>,
-    told: Cell<(ReplicaId, Term)>,
+    announced: Cell<(ReplicaId, Term)>,
 }
 
 impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
@@ -91,7 +91,7 @@ impl<B: IoBackend, M: StateMachine> ReplicatedStateMachine<B, M> {
             recent: RefCell::new(recent),
             dirty: Cell::new(false),
             quiesced: Cell::new(false),
-            told: Cell::default(),
+            announced: Cell::default(),
         }
     }
 
@@ -213,8 +213,8 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         &self.quiesced
     }
 
-    fn told(&self) -> &Cell<(ReplicaId, Term)> {
-        &self.told
+    fn announced(&self) -> &Cell<(ReplicaId, Term)> {
+        &self.announced
     }
 
     fn committed(&self, entry: &Entry) {

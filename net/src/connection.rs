@@ -4,7 +4,7 @@
 use crate::linger::linger;
 use crate::outgoing::Outgoing;
 use crate::push::Subscriptions;
-use crate::routes::Followed;
+use crate::routes::FollowedTopic;
 use bytes::Bytes;
 use flumen_cores::Router;
 use flumen_engine::{AckSink, Appended, Shard, Watcher};
@@ -41,7 +41,7 @@ pub(crate) struct Connection<B: IoBackend> {
     outgoing: RefCell<Outgoing>,
     pub(crate) subscriptions: RefCell<Subscriptions<B>>,
     /// What it was told of leaders, once it has asked.
-    pub(crate) followed: RefCell<Option<Vec<Followed>>>,
+    pub(crate) followed: RefCell<Option<Vec<FollowedTopic>>>,
     /// Queues of which somebody has records over this connection, whose number is no other's.
     pub(crate) acquired_from: RefCell<BTreeSet<RaftGroupId>>,
     pub(crate) line: u64,
@@ -276,7 +276,7 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) fn refuse(&self, slot: u64, error: &Error) {
         self.shard.figures().native.refused(error);
         let raft_group = self.outgoing.borrow().raft_group(slot);
-        let leader = self.hint(error, raft_group);
+        let leader = self.leader_hint(error, raft_group);
         self.out(|out| out.refuse(slot, error, leader.as_ref()));
     }
 }

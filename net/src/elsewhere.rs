@@ -43,7 +43,7 @@ impl<B: IoBackend> Connection<B> {
     /// As [`Connection::elsewhere`] for records: clients that follow leaders are sent there.
     pub(crate) fn records_elsewhere(&self, raft_group: RaftGroupId) -> Option<Result<Place>> {
         let place = self.elsewhere(raft_group)?;
-        Some(place.and_then(|(node, shard)| match self.follows() {
+        Some(place.and_then(|(node, shard)| match self.follows_leaders() {
             false => Ok((node, shard)),
             true => {
                 let message = format!("shard {shard} of node {node} leads group {raft_group}: send it there");

@@ -347,7 +347,7 @@ impl<B: IoBackend> Connection<B> {
         }
         let one = |&raft_group: &RaftGroupId| match described.get(&raft_group) {
             Some(Ok(found)) => description(raft_group, found),
-            Some(Err(error)) if error.code != Code::NotLeader || self.follows() => {
+            Some(Err(error)) if error.code != Code::NotLeader || self.follows_leaders() => {
                 undescribed(raft_group, error.code)
             }
             _ => undescribed(raft_group, Code::NotReady),

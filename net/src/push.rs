@@ -98,7 +98,7 @@ impl<B: IoBackend> Connection<B> {
         let limits = self.shard.limits();
         let elsewhere = self.records_elsewhere(request.group);
         let is_elsewhere = elsewhere.is_some();
-        if self.follows() {
+        if self.follows_leaders() {
             elsewhere.transpose()?;
         }
         let own = match self.shard.partition(request.group) {
@@ -389,7 +389,7 @@ impl<B: IoBackend> Connection<B> {
     fn end(self: &Rc<Self>, turn: &Turn<B>, error: &Error) {
         if self.subscriptions.borrow_mut().of(turn).is_some() {
             self.unsubscribe(turn.handle);
-            let leader = self.hint(error, Some(turn.raft_group));
+            let leader = self.leader_hint(error, Some(turn.raft_group));
             self.out(|out| out.pack(|pack| encode_push_end_led(turn.handle, error, leader.as_ref(), pack)));
         }
     }

@@ -15,25 +15,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// What else comes in this time is told together.
-const GATHER: Duration = Duration::from_millis(20);
+const COALESCE_DELAY: Duration = Duration::from_millis(20);
 
 /// What a client was told of a topic.
-pub(crate) struct Followed {
+pub(crate) struct FollowedTopic {
     topic: TopicId,
     /// The epochs of its partitions' leaders, by number; 0 where it knows none.
     epochs: Vec<u32>,
 }
 
-impl Followed {
-    fn of(topic: &TopicRoutes) -> Followed {
+impl FollowedTopic {
+    fn of(topic: &TopicRoutes) -> FollowedTopic {
         let epoch = |leader: &Leader| leader.node.map_or(0, |_| leader.epoch);
-        Followed { topic: topic.id, epochs: topic.partitions.iter().map(epoch).collect() }
+        FollowedTopic { topic: topic.id, epochs: topic.partitions.iter().map(epoch).collect() }
     }
 }
 
 impl<B: IoBackend> Connection<B> {
     /// Whether the client takes records to their leaders itself.
-    pub(crate) fn follows(&self) -> bool {
+    pub(crate) fn follows_leaders(&self) -> bool {
         self.version >= VERSION_FOLLOWING
     }
 
@@ -48,9 +48,9 @@ impl<B: IoBackend> Connection<B> {
                 found.map(|topic| self.topic_routes(topic)).collect()
             }
         };
-        let before = self.followed.replace(Some(topics.iter().map(Followed::of).collect()));
+        let before = self.followed.replace(Some(topics.iter().map(FollowedTopic::of).collect()));
         if before.is_none() && !self.router.is_alone() {
-            drop(self.shard.backend().spawn(self.clone().tell_leaders()));
+            drop(self.shard.backend().spawn(self.clone().push_leader_updates()));
         }
         RoutesReply { node: self.shard.node(), nodes: nodes(&view), topics }
     }
@@ -84,39 +84,39 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Where a client that is refused finds the leader, if it looks for leaders and there is one.
-    pub(crate) fn hint(&self, error: &Error, raft_group: Option<RaftGroupId>) -> Option<Leader> {
-        let raft_group = raft_group.filter(|_| self.follows() && error.kind() == Kind::NotLeader)?;
+    pub(crate) fn leader_hint(&self, error: &Error, raft_group: Option<RaftGroupId>) -> Option<Leader> {
+        let raft_group = raft_group.filter(|_| self.follows_leaders() && error.kind() == Kind::NotLeader)?;
         Some(self.leader(raft_group)).filter(|leader| leader.node.is_some())
     }
 
     /// Tells of new leaders until the connection closes.
-    async fn tell_leaders(self: Rc<Self>) {
+    async fn push_leader_updates(self: Rc<Self>) {
         while !self.is_closed() {
-            let news = self.new_leaders();
-            if news.is_empty() {
+            let updates = self.new_leaders();
+            if updates.is_empty() {
                 select2(self.router.leaders().changed(), self.ended.notified()).await;
                 continue;
             }
-            self.out(|out| out.pack(|pack| encode_led(&news, pack)));
-            self.shard.backend().sleep(GATHER).await;
+            self.out(|out| out.pack(|pack| encode_led(&updates, pack)));
+            self.shard.backend().sleep(COALESCE_DELAY).await;
         }
     }
 
     /// Leaders that the client does not know yet. From now on it does.
     fn new_leaders(&self) -> Vec<Leader> {
         let view = self.shard.view();
-        let mut news = Vec::new();
-        for Followed { topic, epochs } in self.followed.borrow_mut().iter_mut().flatten() {
+        let mut updates = Vec::new();
+        for FollowedTopic { topic, epochs } in self.followed.borrow_mut().iter_mut().flatten() {
             let Some(topic) = view.topic_by_id(*topic) else { continue };
-            for (partition, told) in topic.partitions.iter().zip(epochs) {
+            for (partition, sent_epoch) in topic.partitions.iter().zip(epochs) {
                 let leader = self.leader(partition.raft_group);
-                if leader.node.is_some() && leader.epoch > *told {
-                    *told = leader.epoch;
-                    news.push(leader);
+                if leader.node.is_some() && leader.epoch > *sent_epoch {
+                    *sent_epoch = leader.epoch;
+                    updates.push(leader);
                 }
             }
         }
-        news
+        updates
     }
 }
 

@@ -9,7 +9,7 @@ use flumen_sim::cluster::campaign::Campaign as ClusterCampaign;
 use flumen_sim::cluster::plan::{OUTAGE_MAX, scenarios as cluster_scenarios};
 use flumen_sim::oracle::Promise;
 use flumen_sim::plan::{Plan, STEPS};
-use flumen_sim::report::{Stats, Story, shrink};
+use flumen_sim::report::{EventLog, Stats, shrink};
 use flumen_sim::run::{Verdict, faults, quiet_panics, run};
 use flumen_sim::scenario::{SCENARIOS, Scenario};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -94,8 +94,8 @@ const SEEDS_STRICT: u64 = 600;
 
 /// What this process has had of a core so far; none where the machine does not tell.
 fn core_time() -> Option<Duration> {
-    let told = std::fs::read_to_string("/proc/self/schedstat").ok()?;
-    Some(Duration::from_nanos(told.split_whitespace().next()?.parse().ok()?))
+    let schedstat = std::fs::read_to_string("/proc/self/schedstat").ok()?;
+    Some(Duration::from_nanos(schedstat.split_whitespace().next()?.parse().ok()?))
 }
 
 /// A first seed that nobody has run, nor runs beside us: thousandths of seconds take fewer than 41 bits until 2039.
@@ -172,14 +172,14 @@ impl Campaign {
         while self.goes_on(seed, last) {
             let scenario = self.scenario.unwrap_or_else(|| Scenario::drawn(seed));
             bar.set_message(format!("seed {seed} {}", scenario.name));
-            let verdict = run(&Plan::of(seed, scenario, self.args.steps), self.story());
+            let verdict = run(&Plan::of(seed, scenario, self.args.steps), self.event_log());
             self.take(&verdict, scenario);
             bar.inc(1);
             if let Some(violation) = &verdict.violation {
                 bar.suspend(|| println!("seed {seed} scenario {}: {violation}", scenario.name));
                 if !self.args.keep_going {
                     bar.finish_and_clear();
-                    self.tell(&verdict);
+                    self.report(&verdict);
                     break;
                 }
             }
@@ -196,8 +196,8 @@ impl Campaign {
         }
     }
 
-    fn story(&self) -> Story {
-        if self.args.trace { Story::aloud() } else { Story::silent() }
+    fn event_log(&self) -> EventLog {
+        if self.args.trace { EventLog::verbose() } else { EventLog::silent() }
     }
 
     fn take(&mut self, verdict: &Verdict, scenario: &'static Scenario) {
@@ -213,7 +213,7 @@ impl Campaign {
         }
     }
 
-    fn tell(&self, verdict: &Verdict) {
+    fn report(&self, verdict: &Verdict) {
         let violation = verdict.violation.as_ref().expect("only failures are told");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
         let shrunk = shrink(&verdict.plan, violation.promise);
@@ -225,7 +225,7 @@ impl Campaign {
                 println!("        THE SAME PLAN DID NOT FAIL AGAIN: a run depends on more than its seed\n")
             }
         }
-        shrunk.verdict.story.iter().for_each(|line| println!("  {line}"));
+        shrunk.verdict.event_log.iter().for_each(|line| println!("  {line}"));
         let (seed, name, steps) = (verdict.plan.seed, verdict.plan.scenario, verdict.plan.steps);
         println!(
             "\nagain: cargo run --release -p flumen-sim -- --seed {seed} --scenario {name} --steps {steps} --trace"
@@ -292,13 +292,13 @@ fn main() -> ExitCode {
     let args = Args::parse();
     if let [nodes, partitions] = args.scale[..] {
         let began = Instant::now();
-        let tell = move |line| {
+        let report = move |line| {
             println!("[after {:6.1} s of work] {line}", core_time().unwrap_or(began.elapsed()).as_secs_f64())
         };
         let ran = flumen_sim::cluster::scale::run(
             nodes.clamp(4, flumen_model::node::limits::NODES_MAX),
             partitions,
-            tell,
+            report,
         );
         return ran
             .inspect_err(|error| println!("{error}"))

@@ -3,7 +3,7 @@
 
 use crate::oracle::{Oracle, Promise};
 use crate::plan::Plan;
-use crate::report::{Stats, Story};
+use crate::report::{EventLog, Stats};
 use crate::scenario::Fault;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,7 +17,7 @@ pub struct Sim {
     /// What happened how often.
     pub stats: Stats,
     /// What happened, in words.
-    pub story: Story,
+    pub event_log: EventLog,
     /// Steps that are left in this life.
     steps_left: u64,
     /// The life is over: clients end.
@@ -34,14 +34,14 @@ pub struct Shared(Arc<Mutex<Sim>>);
 
 impl Shared {
     /// A seed that has not begun.
-    pub fn new(plan: Plan, story: Story) -> Shared {
+    pub fn new(plan: Plan, event_log: EventLog) -> Shared {
         let oracle = if plan.has(Fault::LyingDisk) { Oracle::over_lies() } else { Oracle::default() };
         let stats = Stats::default();
         Shared(Arc::new(Mutex::new(Sim {
             plan,
             oracle,
             stats,
-            story,
+            event_log,
             steps_left: 0,
             over: false,
             killed_during_request: false,
@@ -94,8 +94,8 @@ impl Shared {
     }
 
     /// Tells something that happened at a moment of the clients' clock.
-    pub fn say(&self, now: u64, what: impl FnOnce() -> String) {
-        self.lock().story.say(now, what);
+    pub fn log(&self, now: u64, what: impl FnOnce() -> String) {
+        self.lock().event_log.log(now, what);
     }
 
     /// Takes note of a broken promise that the caller saw.

@@ -3,20 +3,20 @@
 
 use flumen_sim::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
 use flumen_sim::cluster::run::{ClusterVerdict, run};
-use flumen_sim::report::Story;
+use flumen_sim::report::EventLog;
 
 const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 2 };
 
 fn verdict(seed: u64, scenario: &str) -> ClusterVerdict {
     let scenario: &'static ClusterScenario = scenario.parse().expect("a scenario of that name");
-    run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), Story::kept())
+    run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), EventLog::kept())
 }
 
 fn holds(scenario: &str) {
     for seed in 1..=SEEDS_EACH {
         let verdict = verdict(seed, scenario);
         let found = verdict.violation.map(|violation| violation.to_string());
-        assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.story.join("\n"));
+        assert_eq!(found, None, "{}\n{}", verdict.plan, verdict.event_log.join("\n"));
         assert!(verdict.stats.of("records acked") > 0, "{}: nothing was acked", verdict.plan);
         assert!(verdict.stats.of("bytes that two nodes have alike") > 0, "{}", verdict.plan);
     }

@@ -2,7 +2,7 @@
 #![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
-use flumen_sim::report::Story;
+use flumen_sim::report::EventLog;
 use flumen_sim::run::run;
 
 const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
@@ -15,7 +15,7 @@ fn every_promise_holds_when_files_cannot_be_opened_for_a_while() {
     let scenario = "slow-disk".parse().expect("a scenario of that name");
     let mut refusals = 0;
     for seed in 100..100 + SEEDS {
-        let verdict = run(&Plan::of(seed, scenario, STEPS), Story::silent());
+        let verdict = run(&Plan::of(seed, scenario, STEPS), EventLog::silent());
         let found = verdict.violation.map(|violation| violation.to_string());
         assert_eq!(found, None, "{}", verdict.plan);
         refusals += verdict.stats.of(SAID);

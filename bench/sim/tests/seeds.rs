@@ -3,7 +3,7 @@
 #![forbid(unsafe_code)]
 
 use flumen_sim::plan::Plan;
-use flumen_sim::report::Story;
+use flumen_sim::report::EventLog;
 use flumen_sim::run::{Verdict, run};
 use flumen_sim::scenario::{SCENARIOS, Scenario};
 
@@ -11,7 +11,7 @@ const STEPS: u64 = if cfg!(debug_assertions) { 250 } else { 900 };
 const SEEDS_EACH: u64 = if cfg!(debug_assertions) { 1 } else { 4 };
 
 fn verdict(seed: u64, scenario: &'static Scenario, steps: u64) -> Verdict {
-    run(&Plan::of(seed, scenario, steps), Story::silent())
+    run(&Plan::of(seed, scenario, steps), EventLog::silent())
 }
 
 fn holds(name: &str) {

@@ -175,7 +175,7 @@ impl Conductor {
     }
 
     pub(super) fn kill(&mut self, nodes: &[usize], down: Duration, who: &str) -> Result<String> {
-        self.scene.tell(format!("kill -9 of {who}"));
+        self.scene.log_action(format!("kill -9 of {who}"));
         nodes.iter().try_for_each(|node| self.fleet.kill(*node))?;
         self.wait(down)?;
         self.start(nodes)?;
@@ -189,35 +189,35 @@ impl Conductor {
             self.scene.pauses().count_from(self.scene.now());
         }
         let names: Vec<String> = nodes.iter().map(|node| (node + 1).to_string()).collect();
-        self.scene.tell(format!("start of node {}", names.join(", ")));
+        self.scene.log_action(format!("start of node {}", names.join(", ")));
         for node in nodes {
             self.fleet.wait_ready(*node)?;
-            self.scene.tell(format!("node {} serves", node + 1));
+            self.scene.log_action(format!("node {} serves", node + 1));
         }
         Ok(())
     }
 
     fn pause(&mut self, node: usize, still: Duration, who: &str) -> Result<String> {
-        self.scene.tell(format!("SIGSTOP for {who}"));
+        self.scene.log_action(format!("SIGSTOP for {who}"));
         self.fleet.hold(node, true)?;
         let waited = self.wait(still);
         self.fleet.hold(node, false)?;
-        self.scene.tell(format!("SIGCONT for node {}", node + 1));
+        self.scene.log_action(format!("SIGCONT for node {}", node + 1));
         waited.map(|()| format!("{who}, stood still for {}", seconds(still)))
     }
 
     fn cut(&mut self, cuts: Vec<(usize, usize)>, closed: Duration, what: &str) -> Result<String> {
-        self.scene.tell(what.to_owned());
+        self.scene.log_action(what.to_owned());
         self.ways.cut(cuts);
         let waited = self.wait(closed);
         self.ways.cut(Vec::new());
-        self.scene.tell("all nodes reach each other".to_owned());
+        self.scene.log_action("all nodes reach each other".to_owned());
         waited.map(|()| format!("{what} for {}", seconds(closed)))
     }
 
     fn roll(&mut self) -> Result<String> {
         for node in self.chance.shuffled((0..NODES).collect()) {
-            self.scene.tell(format!("SIGTERM for node {}", node + 1));
+            self.scene.log_action(format!("SIGTERM for node {}", node + 1));
             self.fleet.end(&[node])?;
             self.start(&[node])?;
             self.wait_until_all_is_well()?;
@@ -233,19 +233,19 @@ impl Conductor {
         // The nodes that still run need it, whatever was found.
         self.disk = Some(disk);
         let how = filled?;
-        self.scene.tell(format!("{who} has room again"));
+        self.scene.log_action(format!("{who} has room again"));
         self.wait_until_whole(node)?;
         Ok(format!("{who} was full for {}{how}", seconds(full)))
     }
 
     fn hold_full(&mut self, disk: &SmallDisk, full: Duration) -> Result<&'static str> {
         let node = disk.node;
-        self.scene.tell(format!("the disk of node {} is full", node + 1));
+        self.scene.log_action(format!("the disk of node {} is full", node + 1));
         disk.fill()?;
         let since = self.scene.now();
         let is_killed = self.chance.below(2) == 0;
         if is_killed {
-            self.scene.tell(format!("kill -9 of node {}", node + 1));
+            self.scene.log_action(format!("kill -9 of node {}", node + 1));
             self.fleet.kill(node)?;
             self.start(&[node])?;
         }
@@ -266,7 +266,7 @@ impl Conductor {
 
     fn wipe(&mut self, node: usize, down: Duration) -> Result<String> {
         let who = format!("node {}", node + 1);
-        self.scene.tell(format!("kill -9 of {who}, and its disk is lost"));
+        self.scene.log_action(format!("kill -9 of {who}, and its disk is lost"));
         self.fleet.kill(node)?;
         self.fleet.wipe(node)?;
         self.wait(down)?;

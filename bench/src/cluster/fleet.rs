@@ -170,7 +170,7 @@ impl Fleet {
     /// Lets a node stand still, or go on.
     pub(super) fn hold(&self, node: usize, still: bool) -> Result<()> {
         let Some(running) = &self.nodes[node].running else { return Ok(()) };
-        sys::stand_still(running.child.id(), still)
+        sys::set_paused(running.child.id(), still)
             .map_err(|error| failed(format!("node {} cannot be signalled", node + 1), error))
     }
 
@@ -178,7 +178,7 @@ impl Fleet {
     pub(super) fn end(&mut self, nodes: &[usize]) -> Result<()> {
         for &node in nodes {
             let Some(running) = &self.nodes[node].running else { continue };
-            sys::tell_to_end(running.child.id())
+            sys::terminate(running.child.id())
                 .map_err(|error| failed(format!("node {} cannot be signalled", node + 1), error))?;
         }
         nodes.iter().try_for_each(|node| self.wait_ended(*node))

@@ -144,7 +144,7 @@ impl Conductor {
 
     pub(super) fn leave(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
-        self.scene.tell(format!("node {node} on machine {} is removed", machine + 1));
+        self.scene.log_action(format!("node {node} on machine {} is removed", machine + 1));
         self.admin_operation(Order::Remove(node, false))?;
         self.fleet.wait_refusing(machine, "was removed")?;
         self.wait_until_balanced(Some(node))?;
@@ -153,7 +153,7 @@ impl Conductor {
 
     pub(super) fn die(&mut self) -> Result<String> {
         let (machine, node) = self.spare()?;
-        self.scene.tell(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
+        self.scene.log_action(format!("kill -9 of node {node} on machine {}, for good", machine + 1));
         self.fleet.kill(machine)?;
         self.wait_until_balanced(Some(node))?;
         self.admin_operation(Order::Remove(node, false))?;
@@ -163,7 +163,7 @@ impl Conductor {
 
     pub(super) fn drain(&mut self, down: Duration) -> Result<String> {
         let ((_, node), killed) = (self.spare()?, self.any_machine());
-        self.scene.tell(format!("node {node} is drained"));
+        self.scene.log_action(format!("node {node} is drained"));
         self.admin_operation(Order::Drain(node))?;
         self.wait(down / 2)?;
         let meanwhile = self.kill(&[killed], down, &format!("node {}", self.number(killed)?))?;

@@ -52,13 +52,13 @@ pub(super) enum Event {
     /// A reader was told that there is no such offset as the one it has come to.
     OutOfRange { by: Reader, partition: usize },
     /// Where a leader says that the log ends. It was known to reach to `known` when that was asked.
-    End { partition: usize, known: u64, told: u64 },
+    End { partition: usize, known: u64, reported: u64 },
     /// A consumer group wants to keep a position; it may come to that.
     Committing { partition: usize, position: u64 },
     /// It is kept.
     Committed { partition: usize, position: u64 },
     /// What the group is told to go on from.
-    OffsetFetched { partition: usize, told: u64 },
+    OffsetFetched { partition: usize, reported: u64 },
 }
 
 struct Writer {
@@ -140,7 +140,7 @@ impl Ledger {
     }
 
     /// Takes what happened at a time of the run.
-    pub(super) fn take(&mut self, at_ms: u32, event: Event) {
+    pub(super) fn record(&mut self, at_ms: u32, event: Event) {
         match event {
             Event::Began { writer, partition } => {
                 assert_eq!(writer, self.next_writer(), "writers are counted");
@@ -153,16 +153,16 @@ impl Ledger {
                 self.writers[writer as usize].refused.add(number..number + 1);
             }
             Event::Read { by, partition, offset, mark } => self.read(at_ms, by, partition, offset, mark),
-            Event::AtEnd { by, partition } => self.look_back(at_ms, by, partition),
+            Event::AtEnd { by, partition } => self.check_missing(at_ms, by, partition),
             Event::OutOfRange { by, partition } => {
                 let offset = self.position(by, partition);
                 let what =
                     format!("{} has come to offset {offset}, and is told that there is none", by.name());
-                self.find(at_ms, Kind::RanBack, partition, offset, what);
+                self.add_anomaly(at_ms, Kind::RanBack, partition, offset, what);
             }
-            Event::End { partition, known, told } if told < known => {
-                let what = format!("the log ended at {known} and is said to end at {told}");
-                self.find(at_ms, Kind::RanBack, partition, told, what);
+            Event::End { partition, known, reported } if reported < known => {
+                let what = format!("the log ended at {known} and is said to end at {reported}");
+                self.add_anomaly(at_ms, Kind::RanBack, partition, reported, what);
             }
             Event::End { .. } => {}
             Event::Committing { partition, position } => {
@@ -173,16 +173,18 @@ impl Ledger {
                 self.commits += 1;
                 self.partitions[partition].committed = position;
             }
-            Event::OffsetFetched { partition, told } => self.judge_position(at_ms, partition, told),
+            Event::OffsetFetched { partition, reported } => {
+                self.check_committed_offset(at_ms, partition, reported)
+            }
         }
     }
 
     /// Something else went wrong at a place.
-    pub(super) fn note(&mut self, at_ms: u32, kind: Kind, place: &str, what: String) {
+    pub(super) fn report_anomaly(&mut self, at_ms: u32, kind: Kind, place: &str, what: String) {
         self.findings.add(at_ms.into(), Anomaly { kind, place: place.to_owned(), what, at_ms });
     }
 
-    fn find(&mut self, at_ms: u32, kind: Kind, partition: usize, key: u64, what: String) {
+    fn add_anomaly(&mut self, at_ms: u32, kind: Kind, partition: usize, key: u64, what: String) {
         let place = self.partitions[partition].name.clone();
         self.findings.add(key, Anomaly { kind, place, what, at_ms });
     }
@@ -211,7 +213,7 @@ impl Ledger {
             Some(known) if known != mark => {
                 let what = format!("offset {offset} had {} and has {} by {from}", name(known), name(mark));
                 let at_ms = part.known_at(offset).unwrap_or(at_ms);
-                self.find(at_ms, Kind::Differs, partition, offset, what);
+                self.add_anomaly(at_ms, Kind::Differs, partition, offset, what);
             }
             _ => part.known[at] = Some(mark),
         }
@@ -223,7 +225,7 @@ impl Ledger {
         if offset != expected {
             let kind = if offset < expected { Kind::RanBack } else { Kind::Hole };
             let what = format!("{} got offset {offset} where {expected} comes next", by.name());
-            self.find(at_ms, kind, partition, expected, what);
+            self.add_anomaly(at_ms, kind, partition, expected, what);
         }
         let is_sent = |mark: &Mark| {
             let writer = self.writers.get(mark.writer as usize);
@@ -232,7 +234,7 @@ impl Ledger {
         let Some(mark) = mark.filter(is_sent) else {
             let is = mark.map_or("a record that is none of ours".to_owned(), name);
             let what = format!("{} has {is} at offset {offset}, which nobody sent there", by.name());
-            return self.find(at_ms, Kind::Phantom, partition, offset, what);
+            return self.add_anomaly(at_ms, Kind::Phantom, partition, offset, what);
         };
         self.learn(at_ms, partition, offset, mark, &by.name());
         let reading = self.readings.get_mut(&(by, partition)).expect("it was made above");
@@ -245,12 +247,12 @@ impl Ledger {
                 false => (Kind::Reordered, format!("behind record {}", end - 1)),
             };
             let what = format!("{} has {} {how}, at offset {offset}", by.name(), name(mark));
-            self.find(at_ms, kind, partition, offset, what);
+            self.add_anomaly(at_ms, kind, partition, offset, what);
         }
     }
 
     /// A reader has seen all there is: what is missing?
-    fn look_back(&mut self, at_ms: u32, by: Reader, partition: usize) {
+    fn check_missing(&mut self, at_ms: u32, by: Reader, partition: usize) {
         let reading = self.readings.remove(&(by, partition)).unwrap_or_default();
         let mut missing = Vec::new();
         let writers = self.writers.iter().enumerate().filter(|(_, writer)| writer.partition == partition);
@@ -279,20 +281,21 @@ impl Ledger {
                 _ => format!("{what}, never acked, is missing in front of later ones: {} saw it", by.name()),
             };
             let key = u64::from(writer) << 32 | u64::from(numbers.start);
-            self.find(known_at.unwrap_or(at_ms), kind, partition, key, what);
+            self.add_anomaly(known_at.unwrap_or(at_ms), kind, partition, key, what);
         }
         // Whoever asks still learns how far it came.
         self.readings.insert((by, partition), reading);
     }
 
-    fn judge_position(&mut self, at_ms: u32, partition: usize, told: u64) {
+    fn check_committed_offset(&mut self, at_ms: u32, partition: usize, reported: u64) {
         let Partition { committing, committed, .. } = self.partitions[partition];
-        if told < committed {
-            let what = format!("the group had committed {committed}, and goes on from {told}");
-            self.find(at_ms, Kind::RanBack, partition, committed, what);
-        } else if told > committing {
-            let what = format!("the group goes on from {told}, and nobody committed more than {committing}");
-            self.find(at_ms, Kind::Phantom, partition, told, what);
+        if reported < committed {
+            let what = format!("the group had committed {committed}, and goes on from {reported}");
+            self.add_anomaly(at_ms, Kind::RanBack, partition, committed, what);
+        } else if reported > committing {
+            let what =
+                format!("the group goes on from {reported}, and nobody committed more than {committing}");
+            self.add_anomaly(at_ms, Kind::Phantom, partition, reported, what);
         }
     }
 }

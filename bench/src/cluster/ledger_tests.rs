@@ -25,9 +25,10 @@ fn history() -> Vec<Event> {
     history.extend([acked(0, 0..5, Some(0)), acked(1, 0..5, Some(5))]);
     history.extend(read(Reader::Tail, &log()[..12]));
     history.extend([acked(0, 5..10, None), acked(1, 5..10, Some(15))]);
-    history.extend([End { partition: 0, known: 20, told: 20 }, Committing { partition: 0, position: 12 }]);
+    history
+        .extend([End { partition: 0, known: 20, reported: 20 }, Committing { partition: 0, position: 12 }]);
     history.extend([Committed { partition: 0, position: 12 }, Committing { partition: 0, position: 15 }]);
-    history.extend([12, 15].map(|told| OffsetFetched { partition: 0, told }));
+    history.extend([12, 15].map(|told| OffsetFetched { partition: 0, reported: told }));
     for by in AT_END {
         history.extend(read(by, &log()));
         history.push(AtEnd { by, partition: 0 });
@@ -37,7 +38,7 @@ fn history() -> Vec<Event> {
 
 fn judge(history: Vec<Event>) -> Vec<Kind> {
     let mut ledger = Ledger::new(["load/0".to_owned()]);
-    history.into_iter().enumerate().for_each(|(at, event)| ledger.take(at as u32, event));
+    history.into_iter().enumerate().for_each(|(at, event)| ledger.record(at as u32, event));
     assert_eq!(ledger.findings().count(), ledger.findings().kept().len() as u64);
     ledger.findings().kept().iter().map(|anomaly| anomaly.kind).collect()
 }
@@ -107,10 +108,10 @@ fn what_nobody_sent_is_a_phantom() {
 #[test]
 fn a_record_of_another_partition_is_a_phantom() {
     let mut ledger = Ledger::new(["a".to_owned(), "b".to_owned()]);
-    ledger.take(0, Began { writer: 0, partition: 0 });
-    ledger.take(0, Sent { writer: 0, below: 1 });
+    ledger.record(0, Began { writer: 0, partition: 0 });
+    ledger.record(0, Sent { writer: 0, below: 1 });
     let mark = Some(Mark { writer: 0, number: 0 });
-    ledger.take(0, Read { by: Reader::Tail, partition: 1, offset: 0, mark });
+    ledger.record(0, Read { by: Reader::Tail, partition: 1, offset: 0, mark });
     assert_eq!(ledger.findings().kept()[0].kind, Kind::Phantom);
 }
 
@@ -149,9 +150,9 @@ fn a_refused_first_batch_whose_second_was_taken_is_skipped() {
 #[test]
 fn offsets_that_run_back_are_found_wherever_they_are_told() {
     let plant = |event| judge(history().into_iter().chain([event]).collect());
-    assert_eq!(plant(OffsetFetched { partition: 0, told: 11 }), [Kind::RanBack]);
-    assert_eq!(plant(OffsetFetched { partition: 0, told: 16 }), [Kind::Phantom]);
-    assert_eq!(plant(End { partition: 0, known: 20, told: 19 }), [Kind::RanBack]);
+    assert_eq!(plant(OffsetFetched { partition: 0, reported: 11 }), [Kind::RanBack]);
+    assert_eq!(plant(OffsetFetched { partition: 0, reported: 16 }), [Kind::Phantom]);
+    assert_eq!(plant(End { partition: 0, known: 20, reported: 19 }), [Kind::RanBack]);
     assert_eq!(plant(OutOfRange { by: Reader::Tail, partition: 0 }), [Kind::RanBack]);
     let mark = Some(log()[11]);
     let back = plant(Read { by: Reader::Tail, partition: 0, offset: 11, mark });
@@ -169,7 +170,7 @@ fn an_offset_without_a_record_is_a_hole() {
 fn evidence_names_record_offset_and_time() {
     let mut ledger = Ledger::new(["load/0".to_owned()]);
     let lost = with_log(&[Reader::Fresh], |log| log.truncate(19));
-    lost.into_iter().enumerate().for_each(|(at, event)| ledger.take(at as u32 * 1000, event));
+    lost.into_iter().enumerate().for_each(|(at, event)| ledger.record(at as u32 * 1000, event));
     let anomaly = &ledger.findings().kept()[0];
     let ack = history().iter().position(|event| matches!(event, Acked { offset: Some(15), .. })).unwrap();
     assert_eq!((anomaly.place.as_str(), anomaly.at_ms), ("load/0", ack as u32 * 1000));

@@ -113,7 +113,7 @@ async fn finish(scene: &Scene, mut tasks: JoinSet<()>, stuck: &str) -> Result<()
         ended = wait => ended,
         () = sleep(PATIENCE) => {
             let what = format!("{stuck} for {} s, with all nodes running", PATIENCE.as_secs());
-            scene.note(Kind::Stuck, "the cluster", what);
+            scene.report_anomaly(Kind::Stuck, "the cluster", what);
             scene.phase.send_replace(Phase::Over);
             Ok(())
         }

@@ -153,7 +153,7 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
             Code::Timeout => Kind::Stuck,
             _ => return Err(error),
         };
-        scene.note(kind, "the cluster", error.message);
+        scene.report_anomaly(kind, "the cluster", error.message);
     }
     drop(conductor);
     drop(progress);
@@ -268,7 +268,11 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
                 }
             });
             if let Err(error) = read {
-                scene.note(Kind::Nonsense, &format!("the disk of node {}", node + 1), error.message);
+                scene.report_anomaly(
+                    Kind::Nonsense,
+                    &format!("the disk of node {}", node + 1),
+                    error.message,
+                );
                 return Ok(());
             }
             for (partition, end) in
@@ -277,7 +281,7 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
                 let has = scene.ledger().position(by, partition);
                 match has < *end {
                     true => behind.push((node, partition, has, *end)),
-                    false => scene.take(Event::AtEnd { by, partition }),
+                    false => scene.record(Event::AtEnd { by, partition }),
                 }
             }
         }
@@ -288,7 +292,7 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
             for (node, partition, has, end) in behind {
                 let what =
                     format!("node {} has the log up to offset {has}, the others up to {end}", node + 1);
-                scene.note(Kind::Behind, &scene.places[partition].name(), what);
+                scene.report_anomaly(Kind::Behind, &scene.places[partition].name(), what);
             }
             return Ok(());
         }

@@ -63,7 +63,11 @@ pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut chance: Chanc
                 Writer::begin(&scene, partition, producer).run(bursts, &mut chance).await;
             }
             Err(error) => {
-                return scene.note(Kind::Refused, "a producer of our own protocol", error.to_string());
+                return scene.report_anomaly(
+                    Kind::Refused,
+                    "a producer of our own protocol",
+                    error.to_string(),
+                );
             }
         }
     }
@@ -83,7 +87,7 @@ impl<'a> Writer<'a> {
     fn begin(scene: &'a Scene, partition: usize, producer: Producer) -> Writer<'a> {
         let mut ledger = scene.ledger();
         let id = ledger.next_writer();
-        ledger.take(scene.now(), Event::Began { writer: id, partition });
+        ledger.record(scene.now(), Event::Began { writer: id, partition });
         drop(ledger);
         Writer { scene, partition, id, producer, next_number: 0, open: VecDeque::new() }
     }
@@ -120,7 +124,7 @@ impl<'a> Writer<'a> {
     fn send(&mut self, chance: &mut Chance) {
         let (place, number) = (self.scene.places[self.partition], self.next_number);
         self.next_number += 1;
-        self.scene.take(Event::Sent { writer: self.id, below: self.next_number });
+        self.scene.record(Event::Sent { writer: self.id, below: self.next_number });
         let value = Mark { writer: self.id, number }.value(chance.below(200));
         let record = NewRecord::to(place.topic).partition(place.number as u32).value(value);
         self.open.push_back((number, self.producer.send(record)));
@@ -131,18 +135,18 @@ impl<'a> Writer<'a> {
         match fate {
             Ok(at) => {
                 let (writer, offset) = (self.id, at.offset.map(|offset| offset.0));
-                self.scene.take(Event::Acked { writer, numbers: number..number + 1, offset });
+                self.scene.record(Event::Acked { writer, numbers: number..number + 1, offset });
                 true
             }
             // Kafka's producers try again by themselves; ours leave it to whoever sent it.
             Err(error) if error.code == Code::DiskFull => {
-                self.scene.take(Event::Refused { writer: self.id, number });
+                self.scene.record(Event::Refused { writer: self.id, number });
                 true
             }
             Err(error) => {
                 let what =
                     format!("writer {} of our own protocol is told for record {number}: {error}", self.id);
-                self.scene.note(Kind::Refused, &place, what);
+                self.scene.report_anomaly(Kind::Refused, &place, what);
                 false
             }
         }
@@ -162,17 +166,17 @@ pub(super) async fn read(scene: Arc<Scene>, mut chance: Chance) {
         };
         let record = match record {
             Ok(record) => record,
-            Err(error) => return scene.note(Kind::Refused, "the subscriber", error.to_string()),
+            Err(error) => return scene.report_anomaly(Kind::Refused, "the subscriber", error.to_string()),
         };
         let is_it = |place: &super::scene::Place| {
             *place.topic == *record.topic && place.number as u32 == record.partition.0
         };
         let partition = scene.places.iter().position(is_it).expect("only these are subscribed to");
         let mark = record.value.as_deref().and_then(Mark::read);
-        scene.take(Event::Read { by, partition, offset: record.offset.0, mark });
+        scene.record(Event::Read { by, partition, offset: record.offset.0, mark });
     }
     if !scene.is(Phase::Over) {
-        (0..scene.places.len()).for_each(|partition| scene.take(Event::AtEnd { by, partition }));
+        (0..scene.places.len()).for_each(|partition| scene.record(Event::AtEnd { by, partition }));
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
     let mut member = Member { links: Links::new(&scene.nodes), scene: scene.clone(), coordinator: None };
     for partition in (0..scene.places.len()).cycle() {
         let position = scene.ledger().position(Reader::Tail, partition);
-        scene.take(Event::Committing { partition, position });
+        scene.record(Event::Committing { partition, position });
         // The same again until it is kept: a position that was left in doubt could come true behind a later one.
         while !member.commit(partition, position, &mut chance).await {
             if !scene.is(Phase::Load) {
@@ -43,13 +43,13 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
             }
             sleep(AGAIN).await;
         }
-        scene.take(Event::Committed { partition, position });
+        scene.record(Event::Committed { partition, position });
         if let Some(returned) = member.fetch_committed(partition, &mut chance).await {
-            scene.take(Event::OffsetFetched { partition, told: returned });
+            scene.record(Event::OffsetFetched { partition, reported: returned });
         }
         let known = scene.ledger().end(partition);
         if let Some(returned) = member.end(partition).await {
-            scene.take(Event::End { partition, known, told: returned });
+            scene.record(Event::End { partition, known, reported: returned });
         }
         if !scene.is(Phase::Load) {
             return;
@@ -128,7 +128,7 @@ impl Member {
     }
 
     fn check_response<A>(&self, node: usize, response: io::Result<A>) -> Option<A> {
-        response.inspect_err(|error| self.scene.judge(node, error)).ok()
+        response.inspect_err(|error| self.scene.check_io_error(node, error)).ok()
     }
 }
 

@@ -30,14 +30,14 @@ pub(super) async fn read(scene: Arc<Scene>, partition: usize, by: Reader) {
                 Ok(link) => fetch_from(&scene, link, (partition, node), by).await,
                 Err(error) => Err(error),
             };
-            result.unwrap_or_else(|error| scene.judge(node, &error));
+            result.unwrap_or_else(|error| scene.check_io_error(node, &error));
         }
         if !is_at_end(&scene, partition, by) {
             sleep(AGAIN).await;
         }
     }
     if !scene.is(Phase::Over) {
-        scene.take(Event::AtEnd { by, partition });
+        scene.record(Event::AtEnd { by, partition });
     }
 }
 
@@ -84,7 +84,7 @@ async fn fetch_from(
                 );
             }
             Some(partition_response) if partition_response.error_code == OFFSET_OUT_OF_RANGE => {
-                scene.take(Event::OutOfRange { by, partition });
+                scene.record(Event::OutOfRange { by, partition });
                 return Ok(());
             }
             _ => return Ok(()),
@@ -108,15 +108,15 @@ pub(super) fn record_batches(scene: &Scene, (partition, by): (usize, Reader), fr
             };
             next = offset + 1;
             if offset >= from {
-                ledger.take(now, Event::Read { by, partition, offset, mark });
+                ledger.record(now, Event::Read { by, partition, offset, mark });
             }
         }
         if next < batch.next_offset().0 {
             let what = format!("the batch at offset {} is damaged", batch.base_offset());
-            ledger.note(now, Kind::Nonsense, &scene.places[partition].name(), what);
+            ledger.report_anomaly(now, Kind::Nonsense, &scene.places[partition].name(), what);
         }
     }
     if let Some(Stop::Malformed(error)) = batches.stop() {
-        ledger.note(now, Kind::Nonsense, &scene.places[partition].name(), error.message.clone());
+        ledger.report_anomaly(now, Kind::Nonsense, &scene.places[partition].name(), error.message.clone());
     }
 }

@@ -100,7 +100,7 @@ impl Conductor {
         if self.fleet.release(node) == to {
             return Ok(());
         }
-        self.scene.tell(format!("SIGTERM for node {}, which comes back with {}", node + 1, to.name()));
+        self.scene.log_action(format!("SIGTERM for node {}, which comes back with {}", node + 1, to.name()));
         self.fleet.end(&[node])?;
         self.fleet.set_release(node, to);
         self.start(&[node])?;

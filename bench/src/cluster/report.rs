@@ -117,7 +117,7 @@ impl Report {
             let stopped = Stopped { rounds, median_ms: spread.median, worst_ms: spread.max };
             self.stopped.insert(round.fault, stopped);
         }
-        let (ledger, story) = (scene.ledger(), scene.story());
+        let (ledger, story) = (scene.ledger(), scene.actions());
         (self.records_acked, self.positions_committed) = ledger.counts();
         self.anomalies = ledger.findings().count();
         let around = |at_ms: u32| {

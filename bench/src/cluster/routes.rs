@@ -101,7 +101,7 @@ pub(super) async fn follow(scene: Arc<Scene>, node: usize) {
             Ok(response) => {
                 scene.routes.send_if_modified(|routes| routes.update(&scene, node, &response));
             }
-            Err(error) => scene.judge(node, &error),
+            Err(error) => scene.check_io_error(node, &error),
         }
         sleep(ASK_EVERY).await;
     }

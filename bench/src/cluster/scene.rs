@@ -57,7 +57,7 @@ pub(super) struct Scene {
     pub(super) routes: watch::Sender<Routes>,
     ledger: Mutex<Ledger>,
     pauses: Mutex<Pauses>,
-    story: Mutex<Vec<(u32, String)>>,
+    actions: Mutex<Vec<(u32, String)>>,
 }
 
 impl Scene {
@@ -73,7 +73,7 @@ impl Scene {
             natives,
             ledger: Mutex::new(Ledger::new(places.iter().map(|place| place.name()))),
             pauses: Mutex::new(Pauses::new(places.len())),
-            story: Mutex::default(),
+            actions: Mutex::default(),
             places,
         }
     }
@@ -101,30 +101,30 @@ impl Scene {
     }
 
     /// Tells the checker what happened.
-    pub(super) fn take(&self, event: Event) {
-        self.ledger().take(self.now(), event);
+    pub(super) fn record(&self, event: Event) {
+        self.ledger().record(self.now(), event);
     }
 
     /// Tells the checker what else went wrong.
-    pub(super) fn note(&self, kind: Kind, place: &str, what: String) {
-        self.ledger().note(self.now(), kind, place, what);
+    pub(super) fn report_anomaly(&self, kind: Kind, place: &str, what: String) {
+        self.ledger().report_anomaly(self.now(), kind, place, what);
     }
 
     /// A connection that breaks is no anomaly; an answer that cannot be read is one.
-    pub(super) fn judge(&self, node: usize, error: &io::Error) {
+    pub(super) fn check_io_error(&self, node: usize, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
-            self.note(Kind::Nonsense, &format!("node {}", node + 1), error.to_string());
+            self.report_anomaly(Kind::Nonsense, &format!("node {}", node + 1), error.to_string());
         }
     }
 
     /// Notes what was done to the nodes, for whoever looks at an anomaly later.
-    pub(super) fn tell(&self, what: String) {
-        self.story.lock().expect("nobody fails while it is held").push((self.now(), what));
+    pub(super) fn log_action(&self, what: String) {
+        self.actions.lock().expect("nobody fails while it is held").push((self.now(), what));
     }
 
     /// What was done so far, and when.
-    pub(super) fn story(&self) -> Vec<(u32, String)> {
-        self.story.lock().expect("nobody fails while it is held").clone()
+    pub(super) fn actions(&self) -> Vec<(u32, String)> {
+        self.actions.lock().expect("nobody fails while it is held").clone()
     }
 }
 

@@ -28,7 +28,7 @@ impl SmallDisk {
         let image = at.with_extension("ext4");
         let made = File::create_new(&image).and_then(|file| file.set_len(DISK_BYTES));
         made.and_then(|()| fs::create_dir(at)).map_err(|error| failed("no file for a small disk", error))?;
-        sys::own_mounts().map_err(|error| failed("mounting a small disk takes root", error))?;
+        sys::unshare_mounts().map_err(|error| failed("mounting a small disk takes root", error))?;
         // What is mounted here shall not show elsewhere.
         run("mount", &["--make-rprivate".as_ref(), "/".as_ref()])?;
         run("mkfs.ext4", &["-q".as_ref(), "-m0".as_ref(), "-Tlargefile".as_ref(), image.as_ref()])?;

@@ -79,7 +79,7 @@ async fn new_producer(scene: &Scene, links: &mut Links, node: usize) -> Option<P
     match links.call::<InitProducerIdResponse>(node, Api::InitProducerId, &request).await {
         Ok(response) => (response.error_code == 0).then_some(ProducerId(response.producer_id.0)),
         Err(error) => {
-            scene.judge(node, &error);
+            scene.check_io_error(node, &error);
             None
         }
     }
@@ -109,7 +109,7 @@ impl Writer {
     fn begin(scene: Arc<Scene>, partition: usize, producer: ProducerId, bursts: usize) -> Writer {
         let mut ledger = scene.ledger();
         let id = ledger.next_writer();
-        ledger.take(scene.now(), Event::Began { writer: id, partition });
+        ledger.record(scene.now(), Event::Began { writer: id, partition });
         drop(ledger);
         let next_burst = Instant::now();
         let open = VecDeque::new();
@@ -135,7 +135,7 @@ impl Writer {
                     Ok(link) => self.produce_to(link, node, chance).await,
                     Err(error) => Err(error),
                 };
-                result.unwrap_or_else(|error| self.scene.judge(node, &error));
+                result.unwrap_or_else(|error| self.scene.check_io_error(node, &error));
             }
             if !self.is_done() {
                 sleep(AGAIN).await;
@@ -214,7 +214,7 @@ impl Writer {
             producer_epoch: 0,
             base_sequence: first as i32,
         });
-        self.scene.take(Event::Sent { writer: self.id, below: self.next_number });
+        self.scene.record(Event::Sent { writer: self.id, below: self.next_number });
         self.open.push_back(Batch { numbers: first..self.next_number, bytes: builder.finish() });
     }
 
@@ -236,7 +236,7 @@ impl Writer {
             response.responses.first().and_then(|topic| topic.partition_responses.first());
         let Some(partition_response) = partition_response else {
             let place = self.scene.places[self.partition].name();
-            self.scene.note(
+            self.scene.report_anomaly(
                 Kind::Nonsense,
                 &place,
                 "the answer to a batch does not name its partition".to_owned(),
@@ -267,7 +267,7 @@ impl Writer {
                         .as_ref()
                         .map_or("no reason given", |message| message.as_str()),
                 );
-                self.scene.note(Kind::Refused, &place, what);
+                self.scene.report_anomaly(Kind::Refused, &place, what);
                 self.is_dead = true;
             }
         }
@@ -278,7 +278,7 @@ impl Writer {
         let Some(at) = self.open.iter().position(|batch| batch.numbers.start == first) else { return };
         let batch = self.open.remove(at).expect("it was found there");
         if !self.is_seal {
-            self.scene.take(Event::Acked { writer: self.id, numbers: batch.numbers, offset });
+            self.scene.record(Event::Acked { writer: self.id, numbers: batch.numbers, offset });
             self.scene.pauses().acked(self.partition, self.scene.now());
         }
     }

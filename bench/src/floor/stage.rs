@@ -118,7 +118,7 @@ pub(crate) fn on_cpu<'s, 'e, T: Send + 's>(
 ) -> ScopedJoinHandle<'s, Result<T>> {
     scope.spawn(move || {
         sys::pin(0, &[cpu]).map_err(|e| failed(format!("cannot pin a thread to CPU {cpu}"), e))?;
-        sys::fine_timers().map_err(|e| failed("cannot set a thread's timer slack", e))?;
+        sys::reduce_timer_slack().map_err(|e| failed("cannot set a thread's timer slack", e))?;
         work()
     })
 }

@@ -24,7 +24,7 @@ const ROOM_BYTES: u64 = 4 * GIGABYTE;
 /// Runs the works that are asked for, with so many gigabytes stored at most.
 pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes: u32) -> Result<Report> {
     let works = chosen(common, u64::from(gigabytes) * GIGABYTE)?;
-    sys::descriptors_max().map_err(|error| failed("cannot allow a thousand connections", error))?;
+    sys::raise_open_files_limit().map_err(|error| failed("cannot allow a thousand connections", error))?;
     let (dir, cpu) = (ground.stage.path().join("growth"), ground.stage.pins.server);
     let site = Site { nodes, start: Start::usual(dir, cpu, ground.backend.name()) };
     let progress = Progress::new(works.len() * PARTS.len(), common.rounds.into(), common.json_only);

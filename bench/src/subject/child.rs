@@ -150,7 +150,7 @@ impl Node for ChildNode {
     }
 
     fn stand_still(&self, still: bool) -> Result<()> {
-        sys::stand_still(self.pid, still).map_err(|e| failed("cannot let the node stand still or go on", e))
+        sys::set_paused(self.pid, still).map_err(|e| failed("cannot let the node stand still or go on", e))
     }
 
     fn kill(&self) -> Result<()> {

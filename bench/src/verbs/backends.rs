@@ -84,7 +84,8 @@ fn of_node(
         parts.push(stored.produce("produce_beside", OPEN, Press::RateBesideReader(RATE, STORED.topic)));
     }
     if common.wants(&["idle", "connections"]) {
-        let most = sys::descriptors_max().map_err(|e| failed("cannot raise the limit of descriptors", e))?;
+        let most =
+            sys::raise_open_files_limit().map_err(|e| failed("cannot raise the limit of descriptors", e))?;
         // The clients of all hosts' nodes are this process.
         let each = (most as usize).saturating_sub(OTHER_DESCRIPTORS) / backends(ground).count();
         let connections = CONNECTIONS.min(each);

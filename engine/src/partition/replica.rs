@@ -89,8 +89,8 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         &self.quiesced
     }
 
-    fn told(&self) -> &Cell<(ReplicaId, Term)> {
-        &self.told
+    fn announced(&self) -> &Cell<(ReplicaId, Term)> {
+        &self.announced
     }
 
     fn appending(&self, entries: &[Entry]) {

@@ -9,7 +9,7 @@ use super::share_maintenance::ShareMaintenance;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::control::Control;
 use crate::figures::Figures;
-use crate::leadership::News;
+use crate::leadership::LeadershipUpdates;
 use crate::metadata::{Metadata, MetadataView, state_replica};
 use crate::offsets::Offsets;
 use crate::partition::{Partition, PartitionState, log_start_of, sequence_of};
@@ -189,7 +189,7 @@ impl<B: IoBackend> Shard<B> {
             inbox: RefCell::default(),
             peers: RefCell::default(),
             copies: CatchUpState::default(),
-            news: News::default(),
+            leadership_updates: LeadershipUpdates::default(),
             timed: RefCell::default(),
             clocked: RefCell::default(),
             ways: RefCell::default(),

@@ -310,7 +310,11 @@ impl<B: IoBackend> Shard<B> {
         self.log.remove_raft_group(partition.raft_group());
         self.copies.forget(partition.raft_group());
         self.forget_time(partition.raft_group());
-        self.news.add(Leadership { raft_group: partition.raft_group(), leader: None, epoch: 0 });
+        self.leadership_updates.add(Leadership {
+            raft_group: partition.raft_group(),
+            leader: None,
+            epoch: 0,
+        });
         partition.close(why);
     }
 }

@@ -45,8 +45,8 @@ impl<B: IoBackend> Shard<B> {
             } else if let Some(term) = leads_in {
                 // A damaged replica takes nothing, and still knows who leads.
                 self.copies.led_elsewhere.borrow_mut().insert(raft_group);
-                if (from, term) != replica.told().get() {
-                    self.tell(replica, (from, term));
+                if (from, term) != replica.announced().get() {
+                    self.announce_leader(replica, (from, term));
                 }
             }
             self.refresh_role(replica, false);
@@ -246,7 +246,7 @@ impl<B: IoBackend> Shard<B> {
             // What is damaged is still read where it lies, unless others have it.
             let here = match is_alone(replica.log()) {
                 true => (state.replica, state.hard_state.term),
-                false => replica.told().get(),
+                false => replica.announced().get(),
             };
             let leader = driver
                 .as_ref()
@@ -254,12 +254,12 @@ impl<B: IoBackend> Shard<B> {
             (Role::of(driver.as_ref(), replica.log()), leader)
         };
         replica.update_role(role, has_committed);
-        if replica.told().get() != leader {
-            self.tell(replica, leader);
+        if replica.announced().get() != leader {
+            self.announce_leader(replica, leader);
         }
     }
 
-    fn tell(&self, replica: &dyn RaftReplica<B>, (leader, term): (ReplicaId, Term)) {
+    fn announce_leader(&self, replica: &dyn RaftReplica<B>, (leader, term): (ReplicaId, Term)) {
         let (raft_group, own) = (replica.log().raft_group(), replica.log().state().replica);
         let place = match leader {
             ReplicaId::NONE => None,
@@ -270,14 +270,14 @@ impl<B: IoBackend> Shard<B> {
                 place => place,
             },
         };
-        replica.told().set((leader, term));
-        self.news.add(Leadership { raft_group, leader: place, epoch: term.0 });
+        replica.announced().set((leader, term));
+        self.leadership_updates.add(Leadership { raft_group, leader: place, epoch: term.0 });
     }
 
     /// Who leads the groups of this shard, as far as that has changed since the last call; waits until it has. Nothing when
     /// the shard ends.
     pub async fn next_leadership_updates(&self) -> Vec<Leadership> {
-        self.news.take(|| self.closing.get()).await
+        self.leadership_updates.take(|| self.closing.get()).await
     }
 
     /// Lets go of stored records below a log start that has moved, in the background.

@@ -21,7 +21,7 @@ use flumen_node::{
     Address, ClusterConfig, Handle, KafkaConfig, Listening, NodeConfig, Observer, Secret, code_of,
 };
 use heartbeats::{Cores, Pulse};
-use progress::{Progress, Work};
+use progress::{Progress, StartupWork};
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,13 +46,13 @@ pub(crate) struct RunningNode {
     backend: machine::Backend,
     handle: Arc<Handle>,
     events: Receiver<NodeEvent>,
-    work: Arc<Work>,
+    work: Arc<StartupWork>,
     thread: std::thread::JoinHandle<std::io::Result<()>>,
 }
 
 struct EventSender {
     events: SyncSender<NodeEvent>,
-    work: Arc<Work>,
+    work: Arc<StartupWork>,
     failed: AtomicBool,
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn launch(config: &Config) -> Result<RunningNode> {
     let cores = cpus.len();
     let handle = Arc::new(Handle::new(cores));
     let (sender, events) = sync_channel(16);
-    let work = Arc::new(Work::default());
+    let work = Arc::new(StartupWork::default());
     let observer =
         Arc::new(EventSender { events: sender, work: work.clone(), failed: AtomicBool::new(false) });
     let of_node = handle.clone();

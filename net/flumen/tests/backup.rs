@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_checks, assert_says, flumen, node, numbers, start_command, until};
+use common::{Ended, Node, assert_checks, assert_output, flumen, node, numbers, start_command, until};
 use flumen_kafka::messages::IncrementalAlterConfigsRequest;
 use flumen_kafka::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use flumen_kafka::{Api, Header, client};
@@ -65,7 +65,7 @@ fn a_second_backup_copies_what_is_new_and_a_node_goes_on_from_it() {
     ["t", "t-cut"].iter().for_each(|topic| restored.produce(&[topic, "-p", "1"], &wide(1, 2000)));
     let later = all(&restored);
     restored.kill();
-    assert_says(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on this backup");
+    assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 64, "a node has run on this backup");
     assert_checks(&copy, "after a life of its own");
     assert!(later.len() == 5503 && all(&Node::start(&copy)) == later);
 }
@@ -106,7 +106,7 @@ fn a_backup_that_is_killed_leaves_the_one_before_and_one_under_load_has_all_that
         until("there are positions", || !node.ok(&["group", "list"]).is_empty());
         let ran = node.run(&slowly);
         is_over.store(true, Ordering::Relaxed);
-        assert_says(&ran, 0, "2 topics");
+        assert_output(&ran, 0, "2 topics");
     });
     assert_checks(&copy, "of a backup under load");
     let restored = Node::start(&copy);
@@ -143,7 +143,7 @@ fn the_backup_of_a_cluster_has_what_other_nodes_hold_and_is_nobodys_peer() {
     let (wanted, (_elsewhere, stranger)) = (all(&first), node());
     drop((first, second));
     for taken in [&copy, &directory.path().join("1")] {
-        assert_says(&stranger.run(&["backup", taken.to_str().unwrap()]), 64, "name an empty directory");
+        assert_output(&stranger.run(&["backup", taken.to_str().unwrap()]), 64, "name an empty directory");
     }
     let restored = Node::start(&copy);
     assert!(all(&restored) == wanted);
@@ -165,13 +165,13 @@ fn a_first_backup_that_was_cut_off_passes_no_check_and_starts_no_node_until_it_i
     let cut = Ended(node.command(&["backup", path, "--rate", "1KB"]).spawn().unwrap());
     until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
     drop(cut);
-    assert_says(&flumen(&["check", path]), 65, "UNFINISHED");
+    assert_output(&flumen(&["check", path]), 65, "UNFINISHED");
     let refused = Node::try_start(&copy, "127.0.0.1:0").err().unwrap();
     assert!(refused.contains("65") && refused.contains("a backup that was cut off"), "{refused}");
     back_up(&node, &copy);
-    assert_says(&flumen(&["check", path]), 0, "a backup as of 20");
+    assert_output(&flumen(&["check", path]), 0, "a backup as of 20");
     assert!(Node::start(&copy).terminate().2.contains("starting from a backup"));
-    assert_says(&node.run(&["backup", node.data.to_str().unwrap()]), 75, "the directory to copy to");
+    assert_output(&node.run(&["backup", node.data.to_str().unwrap()]), 75, "the directory to copy to");
 }
 
 #[test]
@@ -204,9 +204,9 @@ fn a_topic_that_is_deleted_during_a_backup_is_named_and_gone_with_the_next() {
         let ran = scope.spawn(|| node.run(&["backup", copy.to_str().unwrap(), "--rate", "1MB"]));
         until("it copies", || copy.join("shard-00/t").exists() || copy.join("shard-01/t").exists());
         node.ok(&["topic", "delete", "t"]);
-        assert_says(&ran.join().unwrap(), 0, "topic t was deleted meanwhile");
+        assert_output(&ran.join().unwrap(), 0, "topic t was deleted meanwhile");
     });
-    assert_says(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
+    assert_output(&node.run(&["backup", copy.to_str().unwrap()]), 0, "0 topics");
 }
 
 /// The length of all journal files, and the disk space that they take.

@@ -5,7 +5,7 @@
 
 mod common;
 
-use common::{FLUMEN, said};
+use common::{FLUMEN, output_text};
 use std::process::Command;
 
 /// One of each sort; longer runs have all.
@@ -36,7 +36,7 @@ fn is_clean(sort: &[&str], short: &[&str]) {
         command.args(["--seed", &seed]);
     }
     let output = command.output().unwrap();
-    let said = said(&output);
+    let said = output_text(&output);
     if !output.status.success() {
         // What the nodes left is there to be looked at.
         panic!("{said}\n{}", dir.keep().display());
@@ -60,7 +60,7 @@ fn an_ack_of_three_nodes_waits_for_two_disks_and_not_for_a_slow_third() {
         "--json",
     ]);
     let output = command.arg("--dir").arg(dir.path()).output().unwrap();
-    let said = said(&output);
+    let said = output_text(&output);
     let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect(&said);
     let parts = document["parts"].as_array().unwrap();
     let p50_us = |name| {

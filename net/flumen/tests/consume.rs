@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_says, collect, node, numbers, send_signal, sorted, until};
+use common::{Ended, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -73,7 +73,7 @@ fn a_record_that_could_not_be_written_is_not_kept() {
     for (flag, name) in COMMIT_FLAGS.into_iter().zip(["g", "s"]) {
         let args = ["consume", "t", flag, name, "-o", "start", "-e"];
         let full = File::options().write(true).open("/dev/full").unwrap();
-        assert_says(&node.command(&args).stdout(full).output().unwrap(), 74, "cannot be written");
+        assert_output(&node.command(&args).stdout(full).output().unwrap(), 74, "cannot be written");
         assert!(node.ok(&args) == text, "{flag}");
     }
 }
@@ -114,10 +114,10 @@ fn a_group_passes_no_record_without_a_word() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "t"]);
     node.produce(&["t"], &numbers(1, 2));
-    assert_says(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "has no position in t");
+    assert_output(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "has no position in t");
     node.produce(&["t"], &numbers(3, 9));
     node.ok(&["topic", "trim", "t", "--partition", "0", "--before", "7"]);
-    assert_says(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "t/0: offsets 2 to 6 are gone");
+    assert_output(&node.run(&["consume", "t", "-g", "g", "-e"]), 0, "t/0: offsets 2 to 6 are gone");
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn a_gap_that_no_record_follows_is_reported_and_committed() {
         node.produce(&[topic], &numbers(3, 9));
         node.ok(&["topic", "trim", topic, "--partition", "0", "--before", "9"]);
         for (flag, name) in &readers {
-            assert_says(&node.run(&["consume", topic, flag, name, "-e"]), 0, "offsets 2 to 8");
+            assert_output(&node.run(&["consume", topic, flag, name, "-e"]), 0, "offsets 2 to 8");
             assert_eq!(committed_offset(&node, name), 9, "{name}");
         }
     }

@@ -5,7 +5,7 @@
 mod common;
 
 use common::chance::Chance;
-use common::{Node, assert_checks, assert_says, flumen, said, start_command_with};
+use common::{Node, assert_checks, assert_output, flumen, output_text, start_command_with};
 use flumen_client::blocking::Client;
 use flumen_client::{ProducerSettings, Settings};
 use serde_json::Value;
@@ -76,7 +76,7 @@ fn assert_serves_up_to(node: &Node, partition: u32, damaged_from: u64) {
         "partition {partition}: {lines} of {damaged_from} records are served"
     );
     let refused = node.feed(&["produce", "t", "--partition", &partition.to_string()], b"more\n");
-    assert_eq!(refused.status.code(), Some(65), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(65), "{}", output_text(&refused));
     let described = node.json(&["topic", "describe", "t"]);
     let described = &described["partitions"][partition as usize];
     assert_eq!((&described["state"], &described["damaged_from"]), (&"damaged".into(), &damaged_from.into()));
@@ -85,7 +85,7 @@ fn assert_serves_up_to(node: &Node, partition: u32, damaged_from: u64) {
 /// What `check` says, which ends with this code.
 fn checked(data: &Path, code: i32) -> Value {
     let output = flumen(&["--json", "check", data.to_str().unwrap()]);
-    assert_eq!(output.status.code(), Some(code), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["whole"], code == 0);
     report
@@ -105,7 +105,7 @@ fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
         damage.iter().find(|one| one["file"] == file.to_str().unwrap()).map(|one| &one["position"]);
     let position = position.unwrap_or_else(|| panic!("{} is not named: {damage:?}", file.display()));
     assert!(place.contains(&position.as_u64().unwrap()), "{position} is not in {place:?}");
-    let text = said(&flumen(&["check", data.to_str().unwrap()]));
+    let text = output_text(&flumen(&["check", data.to_str().unwrap()]));
     let line = format!("{} at byte {position}", file.display());
     assert!(text.contains(&line) && text.contains("DAMAGED"), "{text}");
     report
@@ -115,7 +115,7 @@ fn assert_named(data: &Path, file: &Path, place: Range<u64>) -> Value {
 fn repair(data: &Path, partition: u32) -> Vec<(u64, u64)> {
     let place = format!("t/{partition}");
     let output = flumen(&["--json", "repair", data.to_str().unwrap(), "--accept-loss", &place]);
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let lost = report["lost"].as_array().unwrap().iter();
     lost.map(|one| (one["from"].as_u64().unwrap(), one["to"].as_u64().unwrap())).collect()
@@ -239,7 +239,7 @@ fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_give
         }
         assert_eq!(repair(&data, hit), vec![(lost, lost + 1)]);
         let again = flumen(&["repair", data.to_str().unwrap(), "--accept-loss", &format!("t/{hit}")]);
-        assert_eq!(again.status.code(), Some(64), "nothing more is given up: {}", said(&again));
+        assert_eq!(again.status.code(), Some(64), "nothing more is given up: {}", output_text(&again));
 
         let node = Node::start(&data);
         assert_serves(&node, hit, (0..lost).chain(rest.clone()));
@@ -284,7 +284,7 @@ fn a_journal_file_that_vanished_is_missed_and_its_partitions_do_not_pass_for_who
     assert_serves(&node, 0, 0..RECORDS + 10);
     assert_eq!(consume(&node, 1, &[]).status.code(), Some(65));
     let refused = node.feed(&["produce", "t", "--partition", "1"], b"more\n");
-    assert_eq!(refused.status.code(), Some(65), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(65), "{}", output_text(&refused));
 }
 
 #[test]
@@ -300,11 +300,11 @@ fn the_newest_journal_file_is_missed_too_and_a_repair_lets_its_partition_go_on()
     assert_serves(&node, 0, 0..RECORDS);
     assert_eq!(consume(&node, 1, &[]).status.code(), Some(65));
     let refused = node.feed(&["produce", "t", "--partition", "1"], b"more\n");
-    assert_eq!(refused.status.code(), Some(65), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(65), "{}", output_text(&refused));
     node.ok(&["topic", "create", "later", "--partitions", "2"]);
     (0..2).for_each(|partition| {
         let sent = node.feed(&["produce", "later", "--partition", &partition.to_string()], b"new\n");
-        assert_eq!(sent.status.code(), Some(0), "what is made later is new: {}", said(&sent));
+        assert_eq!(sent.status.code(), Some(0), "what is made later is new: {}", output_text(&sent));
     });
     node.kill();
     // How many there were nobody knows any more.
@@ -417,8 +417,8 @@ fn a_backup_names_a_damaged_partition_has_all_others_and_no_position_beyond_its_
     flip_a_bit(&segments(&data, "log")[0], 100, &mut chance());
     let node = start_of_stored(&data);
     node.ok(&["group", "reset", "g", "--to", "end", "--topic", "t"]);
-    assert_says(&consume(&node, 0, &["--to-end"]), 65, "");
-    assert_says(&node.run(&["backup", copy.to_str().unwrap(), "--rate", "1GB"]), 65, "t/0 is not copied");
+    assert_output(&consume(&node, 0, &["--to-end"]), 65, "");
+    assert_output(&node.run(&["backup", copy.to_str().unwrap(), "--rate", "1GB"]), 65, "t/0 is not copied");
     assert_eq!(checked(&copy, 65)["backup"]["partitions_missing"], 1);
     let restored = start_of_stored(&copy);
     assert_eq!(restored.json(&["topic", "describe", "other"])["partitions"][0]["records"], 1_400);

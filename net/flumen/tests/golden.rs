@@ -9,7 +9,7 @@ mod face;
 #[path = "../../node/tests/common/packed_files.rs"]
 mod packed_files;
 
-use common::{BACKENDS, Node, assert_checks, assert_says, flumen, said};
+use common::{BACKENDS, Node, assert_checks, assert_output, flumen, output_text};
 use flumen_client::blocking::Client;
 use flumen_client::{Record, Settings, SubscriberSettings};
 use packed_files::opened;
@@ -47,7 +47,7 @@ fn unpack(packed: &Path, data: &Path) {
 fn checked(data: &Path) -> String {
     let output = flumen(&["--json", "check", data.to_str().unwrap()]);
     let report: Value =
-        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", said(&output)));
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", output_text(&output)));
     let mut out = format!(
         "check: {} shards, {} topics, {} torn\n",
         report["shards"], report["topics"], report["torn_writes"]
@@ -140,7 +140,7 @@ fn journaled(data: &Path, shards: u16, backend: &str, topic: &str) -> u64 {
     node.ok(&["topic", "create", topic]);
     let lines: Vec<String> = (0..40).map(|number| format!("{number:03}").repeat(200_000) + "\n").collect();
     lines.iter().for_each(|line| node.produce(&[topic], line));
-    assert_says(&flumen(&["finalize", data.to_str().unwrap()]), 75, "stop it first");
+    assert_output(&flumen(&["finalize", data.to_str().unwrap()]), 75, "stop it first");
     let status = node.json(&["status"]);
     node.kill();
     assert_checks(data, "a kill leaves no damage");
@@ -153,7 +153,7 @@ fn a_directory_of_the_first_version_keeps_its_format_until_it_is_finalized_and_t
     let (directory, packed) = (tempfile::tempdir().unwrap(), all().into_iter().min().unwrap());
     let data = directory.path().join("data");
     let (path, listing) = (data.to_str().unwrap(), read_to_string(packed.with_extension("txt")).unwrap());
-    assert_says(&flumen(&["finalize", directory.path().to_str().unwrap()]), 64, "holds no node");
+    assert_output(&flumen(&["finalize", directory.path().to_str().unwrap()]), 64, "holds no node");
     unpack(&packed, &data);
     let shards = listing.split(' ').nth(1).unwrap().parse().unwrap();
     let features = || ["super.A", "super.B"].map(|copy| read(data.join(copy)).unwrap()[32..40].to_vec());
@@ -236,7 +236,7 @@ fn a_directory_of_the_first_version_becomes_a_cluster_that_outlives_it() {
     unpack(&packed, &data("1"));
     let (first, peer) = member(&data("1"), &[]);
     let says = |node: &Node, command: &str, words: &str| {
-        let said = said(&node.run(&command.split(' ').collect::<Vec<_>>()));
+        let said = output_text(&node.run(&command.split(' ').collect::<Vec<_>>()));
         assert!(said.contains(words), "{command}: {said}");
     };
     says(&first, "cluster status", "if node 1 lost its disk now");

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Node, said, start_command};
+use common::{Node, output_text, start_command};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::io::{Read, Write};
@@ -39,8 +39,12 @@ fn whatever_is_listed_can_be_described_reset_and_deleted() {
         &["consume", "orders", "--subscription", "two words", "--to-end"],
     ] {
         let refused = node.run(args);
-        assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
-        assert!(said(&refused).contains("contains ' '"), "new ones keep their rule: {}", said(&refused));
+        assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
+        assert!(
+            output_text(&refused).contains("contains ' '"),
+            "new ones keep their rule: {}",
+            output_text(&refused)
+        );
     }
 }
 

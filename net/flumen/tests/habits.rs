@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{FLUMEN, Node, assert_says, feed, flumen, node, numbers, said};
+use common::{FLUMEN, Node, assert_output, feed, flumen, node, numbers, output_text};
 use flumen_client::blocking::Client;
 use flumen_client::model::UnixMillis;
 use flumen_client::{NewRecord, ProducerSettings, Settings};
@@ -19,10 +19,10 @@ fn a_file_from_windows_loses_its_marks_once_aloud_and_utf_16_is_named() {
     node.ok(&words("topics create t"));
     let written = node
         .feed(&words(r"produce t --file - -K \t -k none -H a=b -Z"), b"\xef\xbb\xbfk\tv\r\nl\t\r\nx\ry\r\n");
-    assert_says(&written, 0, "line 1 loses a byte order mark");
-    assert_eq!(said(&written).matches("loses").count(), 1);
+    assert_output(&written, 0, "line 1 loses a byte order mark");
+    assert_eq!(output_text(&written).matches("loses").count(), 1);
     for wide in [&b"\xff\xfea\0\n\0"[..], b"a\0b\0c\0\n\0", b"a\0\n\0", b"\0a\0\n\0b", b"\n\0a\0"] {
-        assert_says(&node.feed(&words("produce t"), wide), 64, "UTF-16");
+        assert_output(&node.feed(&words("produce t"), wide), 64, "UTF-16");
     }
     assert_eq!(
         node.ok(&words(r"consume t --from-beginning -e -f %t%p%o\t%k|%v|%h%%\n")),
@@ -41,8 +41,8 @@ fn a_line_that_is_too_large_is_named_and_ends_everything_or_is_skipped() {
         let file = node.data.with_file_name("lines");
         std::fs::write(&file, text).unwrap();
         let produce = ["produce", topic, "--file", file.to_str().unwrap(), "--skip-too-large"];
-        assert_says(&node.run(&produce[..4]), 64, "line 1000");
-        assert_says(&node.run(&produce), 0, "1 skipped");
+        assert_output(&node.run(&produce[..4]), 64, "line 1000");
+        assert_output(&node.run(&produce), 0, "1 skipped");
         assert_eq!(node.ok(&["consume", topic, "-o", "earliest", "-e"]), numbers(1, 999) + &numbers(1, 1000));
     }
 }
@@ -57,8 +57,8 @@ fn the_limit_of_the_node_holds_for_a_topic_without_one_of_its_own() {
         std::fs::write(&file, format!("{}{}\n{}", numbers(1, 3), "x".repeat(bytes), numbers(4, 50_000)))
             .unwrap();
         let produce = ["produce", "t", "--file", file.to_str().unwrap(), "--skip-too-large"];
-        assert_says(&node.run(&produce[..4]), 64, "line 4");
-        assert_says(&node.run(&produce), 0, "1 skipped");
+        assert_output(&node.run(&produce[..4]), 64, "line 4");
+        assert_output(&node.run(&produce), 0, "1 skipped");
         assert!(node.ok(&words("consume t -o start -e")) == numbers(1, 3) + &numbers(1, 50_000));
     }
 }
@@ -95,7 +95,7 @@ fn times_and_last_records_are_found_over_topics_whose_other_partitions_are_empty
         .env("TZ", "EET-2")
         .output()
         .unwrap();
-    assert_eq!(local.stdout, b"0\n2\n", "{}", said(&local));
+    assert_eq!(local.stdout, b"0\n2\n", "{}", output_text(&local));
 }
 
 #[test]
@@ -105,14 +105,14 @@ fn many_topics_go_only_by_a_yes_and_a_dry_run_moves_nothing() {
     for topic in ["t.1", "t.2", "tx"] {
         assert_eq!(node.json(&["topic", "create", topic])["partitions"], 3);
     }
-    assert_says(&node.feed(&words("topic delete t.*"), b"yes\n"), 64, "t.2");
+    assert_output(&node.feed(&words("topic delete t.*"), b"yes\n"), 64, "t.2");
     let on_terminal = |answer: &[u8]| {
         let mut script = Command::new("script");
         script.args(["-qec", &format!("{FLUMEN} topic delete 't.*' -b {}", node.addr), "/dev/null"]);
         feed(script, answer)
     };
-    assert_says(&on_terminal(b"\n"), 64, "Delete 2 topics");
-    assert_says(&on_terminal(b"y\n"), 0, "deleted t.2");
+    assert_output(&on_terminal(b"\n"), 64, "Delete 2 topics");
+    assert_output(&on_terminal(b"y\n"), 0, "deleted t.2");
     assert_eq!(node.json(&words("topic describe"))["topics"].as_array().unwrap().len(), 1);
     ["0", "1"].iter().for_each(|partition| node.produce(&["tx", "-p", partition], "a\nb\n"));
     for (line, lag) in [("--to earliest --topic tx", 4), ("--to latest --dry-run", 4), ("--to end -p 1", 2)] {
@@ -128,13 +128,15 @@ fn a_node_is_found_by_the_environment_and_kafkas_port_is_called_so() {
     let (_directory, node) = node();
     let status =
         |server: &str| Command::new(FLUMEN).arg("status").env("FLUMEN_SERVER", server).output().unwrap();
-    assert_says(&status(&node.addr.port().to_string()), 0, "");
-    assert_says(&status("a b"), 64, "FLUMEN_SERVER");
-    assert!(said(&status(node.kafka())).contains("this is Kafka's port, the native one is 9644"));
+    assert_output(&status(&node.addr.port().to_string()), 0, "");
+    assert_output(&status("a b"), 64, "FLUMEN_SERVER");
+    assert!(output_text(&status(node.kafka())).contains("this is Kafka's port, the native one is 9644"));
     let (kafka, gone) = (node.kafka(), Node::start(&node.data.with_file_name("gone")).addr);
-    assert!(said(&status(&format!("{kafka},{gone}"))).contains(&format!("{kafka}: this is Kafka's port")));
+    assert!(
+        output_text(&status(&format!("{kafka},{gone}"))).contains(&format!("{kafka}: this is Kafka's port"))
+    );
     let offline = Command::new(FLUMEN).args(["completion", "bash"]).env("FLUMEN_SERVER", "a b").output();
-    assert_says(&offline.unwrap(), 0, "");
+    assert_output(&offline.unwrap(), 0, "");
 }
 
 #[test]
@@ -167,7 +169,7 @@ fn what_other_tools_call_otherwise_gets_a_hint_and_no_typo_is_taken() {
         ("completion zsh", 0, "#compdef"),
         ("completion fish", 0, "dry-run"),
     ] {
-        assert_says(&flumen(&words(line)), code, text);
+        assert_output(&flumen(&words(line)), code, text);
     }
 }
 
@@ -187,14 +189,14 @@ fn a_configuration_that_an_editor_has_spoiled_is_told_how() {
         ),
     ] {
         std::fs::write(&file, bytes).unwrap();
-        assert_says(&flumen(&["config", "--config", file.path().to_str().unwrap()]), code, text);
+        assert_output(&flumen(&["config", "--config", file.path().to_str().unwrap()]), code, text);
     }
 }
 
 #[test]
 fn each_verb_has_a_man_page() {
     let directory = tempfile::tempdir().unwrap();
-    assert_says(&flumen(&["man", directory.path().to_str().unwrap()]), 0, "");
+    assert_output(&flumen(&["man", directory.path().to_str().unwrap()]), 0, "");
     for (page, text) in
         [("flumen", "durable log"), ("flumen-consume", "group"), ("flumen-topic-create", "partitions")]
     {
@@ -222,12 +224,12 @@ fn produce_warns_once_about_suspicious_input_and_still_writes_it() {
     ];
     for (command, input, code, warning) in cases {
         let output = node.feed(&words(command), input);
-        assert_says(&output, code, warning.unwrap_or(""));
+        assert_output(&output, code, warning.unwrap_or(""));
         assert_eq!(
-            said(&output).matches("note:").count(),
+            output_text(&output).matches("note:").count(),
             usize::from(warning.is_some()),
             "{}",
-            said(&output)
+            output_text(&output)
         );
     }
     assert_eq!(node.ok(&words(r"consume t --from-beginning -e -f %o")).lines().count(), 10);

@@ -8,7 +8,7 @@ mod native;
 #[path = "limits/requests.rs"]
 mod requests;
 
-use common::{Node, said, start_command_with};
+use common::{Node, output_text, start_command_with};
 use flumen_client::blocking::{Client, Producer, RawConnection};
 use flumen_client::{NewRecord, ProducerSettings, Settings};
 use flumen_model::Code;
@@ -66,7 +66,7 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
     let empty = node.resident_bytes();
     for (name, partitions) in FULL_SHARD {
         let output = create(&node, name, partitions);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
     }
     let held: u64 = FULL_SHARD.iter().map(|(_, partitions)| u64::from(*partitions)).sum();
     let each = |now: u64| now.saturating_sub(empty) / held;
@@ -91,8 +91,8 @@ fn ten_thousand_partitions_on_a_core_cost_at_most_16_kib_each_and_one_more_is_re
     assert!(started <= PARTITION_BYTES_MAX, "{started} bytes a partition");
 
     let refused = create(&node, "straw", 1);
-    assert_eq!(refused.status.code(), Some(77), "{}", said(&refused));
-    let sentence = said(&refused);
+    assert_eq!(refused.status.code(), Some(77), "{}", output_text(&refused));
+    let sentence = output_text(&refused);
     assert!(sentence.starts_with("error: ") && sentence.lines().count() == 1, "{sentence}");
     for word in ["holds 10000", "may hold 10000", "delete topics or raise the limit"] {
         assert!(sentence.contains(word), "{word}: {sentence}");
@@ -179,8 +179,8 @@ fn a_connection_above_the_limit_is_told_so_and_one_that_leaves_makes_room() {
         assert!(refused.message.contains(word), "{refused}");
     }
     let verb = node.run(&["status"]);
-    assert_eq!(verb.status.code(), Some(77), "{}", said(&verb));
-    assert!(said(&verb).contains("connections_max"), "{}", said(&verb));
+    assert_eq!(verb.status.code(), Some(77), "{}", output_text(&verb));
+    assert!(output_text(&verb).contains("connections_max"), "{}", output_text(&verb));
     connected.pop();
     wait_until("one that left makes room", || RawConnection::connect(node.addr, None).is_ok());
     drop(connected);

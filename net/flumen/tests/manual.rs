@@ -5,7 +5,7 @@ mod common;
 #[path = "../../client/examples/hello.rs"]
 mod hello;
 
-use common::{FLUMEN, Node, assert_says, flumen, said};
+use common::{FLUMEN, Node, assert_output, flumen, output_text};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -56,16 +56,16 @@ fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
     };
     let paste =
         |block: &str| run(&mut shell(&block.replace("localhost:9092", node.kafka()), directory.path()));
-    assert_says(&paste(first), 0, "hello");
+    assert_output(&paste(first), 0, "hello");
     if std::env::var_os("CI").is_some() || paste("command -v kcat").status.success() {
-        assert_says(&paste(kcat), 0, "from kcat");
+        assert_output(&paste(kcat), 0, "from kcat");
     }
     assert!(
         read("net/client/examples/hello.rs")
             .replace("pub(crate) ", "")
             .ends_with(&blocks("README.md", "rust")[0])
     );
-    assert_says(
+    assert_output(
         &run(Command::new(std::env::current_exe().unwrap()).args(["--ignored", "--nocapture"])),
         0,
         "Some(Record",
@@ -75,7 +75,7 @@ fn the_blocks_of_a_first_hour_work_when_they_are_pasted() {
         .iter()
         .filter(|block| !block.contains(".example"))
     {
-        assert_says(&paste(block), 0, "");
+        assert_output(&paste(block), 0, "");
     }
 }
 
@@ -88,7 +88,7 @@ fn three_nodes_on_one_machine_lose_nothing_by_a_kill_when_that_is_pasted() {
     let block =
         blocks("docs/cluster.md", "sh")[0].replace("127.0.0.1", &format!("127.77.{high}.{}", low | 1));
     let script = format!("trap 'kill $(jobs -rp); wait' EXIT\n{BOUNDED}\n{block}");
-    assert_says(&shell(&script, directory.path()).output().unwrap(), 0, "\n2000\n");
+    assert_output(&shell(&script, directory.path()).output().unwrap(), 0, "\n2000\n");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn links_files_verbs_and_flags_that_a_page_names_are_there() {
                     let verbs = rest.iter().take_while(|word| word.chars().all(char::is_lowercase));
                     let help = flumen(&verbs.copied().chain(["--help"]).collect::<Vec<_>>());
                     let has_flags =
-                        rest.iter().all(|word| !word.starts_with("--") || said(&help).contains(word));
+                        rest.iter().all(|word| !word.starts_with("--") || output_text(&help).contains(word));
                     assert!(help.status.success() && has_flags, "{name}: {quoted}");
                 }
                 [path, ..]

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Ended, Node, assert_says, collect, node, numbers, send_signal, sorted, until};
+use common::{Ended, Node, assert_output, collect, node, numbers, send_signal, sorted, until};
 use flumen_client::blocking::{Client, Subscriber};
 use flumen_client::{GroupSettings, Settings, SubscriberSettings};
 use futures_lite::StreamExt;
@@ -129,7 +129,7 @@ fn kafkas_consumers_and_the_command_line_share_one_group() {
             let group = node.json(&["group", "describe", "g"]);
             group["lag_records"] == 0 && group["positions"].as_array().unwrap().len() == 4
         });
-        assert_says(&node.run(&["group", "reset", "g", "--to", "start"]), 64, "2 readers");
+        assert_output(&node.run(&["group", "reset", "g", "--to", "start"]), 64, "2 readers");
         send_signal(own.0.id(), "TERM");
         assert_eq!(sorted(&(printed.join().unwrap() + &read)), sorted(&numbers(1, 400)));
     }
@@ -143,9 +143,9 @@ fn a_second_reader_of_a_subscription_is_told_and_nothing_is_moved_under_the_firs
         Ended(node.command(&["consume", "t", "--subscription", "s"]).stdout(Stdio::null()).spawn().unwrap());
     until("it reads", || node.json(&["group", "list"])["details"][0]["readers"] == 1);
     produce(&node, 1, 1);
-    assert_says(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another reader");
-    assert_says(&node.run(&["subscription", "reset", "s", "--to", "start"]), 64, "running");
-    assert_says(&node.run(&["subscription", "delete", "s"]), 64, "running");
+    assert_output(&node.run(&["consume", "t", "--subscription", "s", "-e"]), 0, "another reader");
+    assert_output(&node.run(&["subscription", "reset", "s", "--to", "start"]), 64, "running");
+    assert_output(&node.run(&["subscription", "delete", "s"]), 64, "running");
     drop(first);
     node.ok(&["subscription", "delete", "s"]);
 }

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{FLUMEN, Node, said};
+use common::{FLUMEN, Node, output_text};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -76,7 +76,7 @@ fn every_verb_prints_exactly_the_keys_that_are_documented() {
     see("finalize", &serde_json::from_slice(&finalize.stdout).unwrap());
     let check = Command::new(FLUMEN).args(["--json", "check"]).arg(data).output().unwrap();
     let mut found: Value =
-        serde_json::from_slice(&check.stdout).unwrap_or_else(|_| panic!("{}", said(&check)));
+        serde_json::from_slice(&check.stdout).unwrap_or_else(|_| panic!("{}", output_text(&check)));
     // What a whole directory has none of: verbs.rs looks at that of a damaged one.
     let place = serde_json::json!({"file": "", "position": 0, "what": "", "topic": "", "partition": 0});
     found["damage"] = Value::Array(vec![place]);

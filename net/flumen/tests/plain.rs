@@ -5,7 +5,7 @@
 mod common;
 
 use common::small_disk::on_small_disk;
-use common::{FLUMEN, Node, flumen, said, start_command_with};
+use common::{FLUMEN, Node, flumen, output_text, start_command_with};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,7 @@ fn cage(directory: &Path) -> PathBuf {
     let tool = directory.join("without_io_uring");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plain_without_io_uring.c");
     let built = Command::new("cc").arg("-o").args([tool.as_path(), Path::new(source)]).output().unwrap();
-    assert!(built.status.success(), "{}", said(&built));
+    assert!(built.status.success(), "{}", output_text(&built));
     tool
 }
 
@@ -44,8 +44,8 @@ fn listing(directory: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
 }
 
 fn is_whole(output: &Output) {
-    assert_eq!(output.status.code(), Some(0), "{}", said(output));
-    assert!(said(output).contains("whole: every checksum holds"), "{}", said(output));
+    assert_eq!(output.status.code(), Some(0), "{}", output_text(output));
+    assert!(output_text(output).contains("whole: every checksum holds"), "{}", output_text(output));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_node_that_may_not_use_io_uring_keeps_every_acked_record() {
     is_whole(&caged(check.arg("check").arg(&data)).output().unwrap());
     let mut ring = start_command_with(&data, "127.0.0.1:0", 2, &[]);
     let refused = caged(ring.args(["--host", "ring"])).output().unwrap();
-    assert!(!refused.status.success() && common::said(&refused).contains("io_uring_setup"));
+    assert!(!refused.status.success() && common::output_text(&refused).contains("io_uring_setup"));
 }
 
 #[test]
@@ -112,13 +112,17 @@ fn a_filesystem_that_became_read_only_can_be_checked() {
                 false
             }
         };
-        assert!((0..200).any(|_| is_done()), "{}", said(&remount()));
+        assert!((0..200).any(|_| is_done()), "{}", output_text(&remount()));
         let data = data.to_str().unwrap();
         let check = flumen(&["check", data]);
         is_whole(&check);
-        assert!(said(&check).contains("could not be locked"), "{}", said(&check));
+        assert!(output_text(&check).contains("could not be locked"), "{}", output_text(&check));
         let repair = flumen(&["repair", data, "--accept-loss", "orders/0"]);
-        assert!(!repair.status.success() && said(&repair).contains("Read-only"), "{}", said(&repair));
+        assert!(
+            !repair.status.success() && output_text(&repair).contains("Read-only"),
+            "{}",
+            output_text(&repair)
+        );
     });
 }
 
@@ -130,7 +134,7 @@ fn a_node_runs_where_no_space_can_be_reserved_and_says_so_once() {
     on_small_disk(name, 400, |disk| {
         let mounted = Command::new("sh").args(["-c", MOUNT]).current_dir(disk).output().unwrap();
         if !mounted.status.success() {
-            return eprintln!("left out: this machine mounts no ext3: {}", said(&mounted));
+            return eprintln!("left out: this machine mounts no ext3: {}", output_text(&mounted));
         }
         for backend in ["ring", "glommio", "plain"] {
             let data = disk.join("ext3").join(backend);

@@ -4,7 +4,7 @@
 mod common;
 
 use common::small_disk::on_small_disk;
-use common::{Ended, Node, node, numbers, said, sorted, until};
+use common::{Ended, Node, node, numbers, output_text, sorted, until};
 use flumen_client::{Client, NewRecord, ProducerSettings, Settings, WorkerSettings};
 use flumen_model::Code;
 use flumen_wire::{FrameKind, Next, frame};
@@ -31,14 +31,18 @@ fn what_the_subscription_of_its_name_has_read_is_deleted_and_nothing_is_passed_b
     assert_eq!(node.ok(&["consume", "jobs", "--from", "start", "--to-end"]), "three\n");
 
     let refused = node.run(&["subscription", "reset", "jobs", "--to", "end", "--topic", "jobs"]);
-    assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
-    assert!(said(&refused).contains("flumen queue purge jobs"), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("flumen queue purge jobs"), "{}", output_text(&refused));
     assert_eq!(node.ok(&["queue", "purge", "jobs"]), "deleted 1 record of jobs\n");
     assert_eq!(node.ok(&["consume", "jobs", "--from", "start", "--to-end"]), "");
 
     node.ok(&["topic", "create", "orders"]);
     let refused = node.run(&["queue", "purge", "orders"]);
-    assert!(!refused.status.success() && said(&refused).contains("is no queue"), "{}", said(&refused));
+    assert!(
+        !refused.status.success() && output_text(&refused).contains("is no queue"),
+        "{}",
+        output_text(&refused)
+    );
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn workers_of_the_shell_do_each_record_once_and_what_they_give_up_is_kept_for_a_
     dead.sort_unstable();
     assert_eq!(dead, ["bad", "broken"]);
     let refused = node.run(&["queue", "take", "nothing"]);
-    assert!(said(&refused).contains("there is no topic nothing"), "{}", said(&refused));
+    assert!(output_text(&refused).contains("there is no topic nothing"), "{}", output_text(&refused));
 }
 
 #[test]
@@ -140,7 +144,7 @@ fn a_command_that_cannot_start_stops_the_worker_and_costs_no_delivery() {
     node.produce(&["jobs"], "1\n2\n");
     for command in ["./typo.sh", "./typo.sh | cat", "read job; ./typo.sh"] {
         let stopped = node.run(&["queue", "take", "jobs", "--count", "2", "--exec", command]);
-        assert_eq!(stopped.status.code(), Some(64), "{command}: {}", said(&stopped));
+        assert_eq!(stopped.status.code(), Some(64), "{command}: {}", output_text(&stopped));
         assert_eq!(count(&node, "ready"), 2, "{command}");
     }
     node.ok(&["queue", "take", "jobs", "--count", "1", "--exec", "sh -c ./typo.sh"]);
@@ -203,7 +207,7 @@ fn redrive_restores_each_job_once_and_keeps_dead_letters_that_the_queue_refuses(
     reject_all(&node, 20);
     node.ok(&["topic", "alter", "jobs", "--set", "retention.bytes=1", "--set", "max.message.bytes=1024"]);
     let refused = node.run(&["queue", "redrive", "jobs"]);
-    assert!(!refused.status.success(), "{}", said(&refused));
+    assert!(!refused.status.success(), "{}", output_text(&refused));
     let dead = node.ok(&["queue", "dead", "jobs"]).lines().count() as u64;
     assert!(dead > 0 && dead + count(&node, "ready") == 20, "{dead} dead letters");
 

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{FLUMEN, Node, said};
+use common::{FLUMEN, Node, output_text};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn every_line_comes_back_to_three_subscribers_and_the_data_stays() {
     let directory = tempfile::tempdir().unwrap();
     let file = log(directory.path());
     let output = quickstart(directory.path(), &[file.to_str().unwrap()]);
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     for wanted in [
         "some.log: 30 lines",
@@ -64,7 +64,7 @@ fn an_earlier_quickstart_in_the_directory_is_left_alone() {
     let args = ["--json", file.to_str().unwrap(), "--data", data.to_str().unwrap()];
     for topic in ["quickstart", "quickstart-2"] {
         let output = quickstart(directory.path(), &args);
-        assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!((&report["topic"], &report["whole"]), (&topic.into(), &true.into()));
         assert_eq!((&report["lines"], &report["records"]), (&600.into(), &600.into()));
@@ -89,7 +89,7 @@ fn a_quickstart_that_stays_serves_and_survives_kill_9() {
     let list = Command::new(FLUMEN).args(["--server", address, "topic", "list"]).output().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(said(&list).contains("quickstart"), "{}", said(&list));
+    assert!(output_text(&list).contains("quickstart"), "{}", output_text(&list));
     let node = Node::start(&data);
     assert_eq!(node.json(&["topic", "list"])["topics"][0]["records"], 600);
 }
@@ -114,8 +114,8 @@ fn a_quickstart_that_stays_ends_cleanly_on_a_signal() {
 fn a_file_that_is_no_text_to_publish_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let output = quickstart(directory.path(), &["/no/such/file"]);
-    assert_eq!(output.status.code(), Some(64), "{}", said(&output));
-    assert!(said(&output).contains("/no/such/file"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(64), "{}", output_text(&output));
+    assert!(output_text(&output).contains("/no/such/file"), "{}", output_text(&output));
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was left behind");
 }
 
@@ -126,6 +126,6 @@ fn it_listens_on_the_port_that_it_is_given() {
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let output =
         quickstart(directory.path(), &[file.to_str().unwrap(), "--json", "--port", &free.port().to_string()]);
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
     assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["server"], free.to_string());
 }

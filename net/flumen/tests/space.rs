@@ -5,7 +5,7 @@
 mod common;
 
 use common::small_disk::on_small_disk;
-use common::{Node, said};
+use common::{Node, output_text};
 use flumen_client::blocking::{Client, Producer, RawConnection};
 use flumen_client::core::connection::Event;
 use flumen_client::{NewRecord, ProducerSettings, Settings};
@@ -91,7 +91,7 @@ fn assert_full(node: &Node, errors: &[Error]) {
     let mut looks = (0..600).inspect(|_| std::thread::sleep(std::time::Duration::from_millis(100)));
     assert!(is_full() || looks.any(|_| is_full()), "it never says that it is full");
     let refused = node.feed(&["produce", "big"], b"one more\n");
-    assert_eq!(refused.status.code(), Some(74), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(74), "{}", output_text(&refused));
     let sentence = String::from_utf8(refused.stderr).unwrap();
     assert!(sentence.contains("error: ") && sentence.contains("disk is full"), "{sentence}");
     let topics = node.json(&["topic", "list"]);
@@ -136,7 +136,7 @@ fn wait_for_room(writer: &mut Writer) {
 
 fn assert_checks(data: &Path) {
     let check = Command::new(common::FLUMEN).arg("check").arg(data).output().unwrap();
-    assert_eq!(check.status.code(), Some(0), "a full disk leaves no damage: {}", said(&check));
+    assert_eq!(check.status.code(), Some(0), "a full disk leaves no damage: {}", output_text(&check));
 }
 
 /// A node on a small disk, with a topic to fill and one to delete.
@@ -325,7 +325,7 @@ fn a_new_node_that_could_not_take_a_record_says_so_before_it_is_ready_and_writes
         let data = disk.join("data");
         let refused = |more: &[&str], code, words: &[&str]| {
             let output = plain_start(&data, more).output().unwrap();
-            let told = said(&output);
+            let told = output_text(&output);
             assert_eq!(output.status.code(), Some(code), "{told}");
             assert!(output.stdout.is_empty() && !data.exists(), "{told}");
             for word in words {

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{BACKENDS, Ended, FLUMEN, Node, said, send_signal, start_command, start_command_with};
+use common::{BACKENDS, Ended, FLUMEN, Node, output_text, send_signal, start_command, start_command_with};
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
@@ -30,7 +30,7 @@ fn a_second_node_on_the_same_directory_is_refused_and_the_first_goes_on() {
     let directory = tempfile::tempdir().unwrap();
     let first = Node::start(directory.path());
     let second = start_command(directory.path(), "127.0.0.1:0").output().unwrap();
-    assert_eq!(second.status.code(), Some(75), "{}", said(&second));
+    assert_eq!(second.status.code(), Some(75), "{}", output_text(&second));
     let err = String::from_utf8_lossy(&second.stderr);
     assert!(err.contains("error: another node runs on"), "{err}");
     assert!(second.stdout.is_empty());
@@ -55,7 +55,7 @@ fn an_address_that_may_be_free_later_is_named_before_anything_is_written() {
         for flag in ["--native", "--kafka", "--http"] {
             let directory = tempfile::tempdir().unwrap();
             let output = refused(directory.path(), &[flag, address, "--insecure"]);
-            assert_eq!(output.status.code(), Some(75), "{flag} {address}: {}", said(&output));
+            assert_eq!(output.status.code(), Some(75), "{flag} {address}: {}", output_text(&output));
             let err = String::from_utf8_lossy(&output.stderr);
             assert!(err.contains(&format!("error: cannot listen on {address}")), "{err}");
             assert!(err.contains(flag), "{err}");
@@ -81,7 +81,7 @@ fn the_directory_of_a_node_that_was_alone_is_refused_by_a_cluster_and_stays_its_
     }
     let _ = child.kill();
     let output = child.wait_with_output().unwrap();
-    assert!(said(&output).contains("give this node an empty directory"), "{}", said(&output));
+    assert!(output_text(&output).contains("give this node an empty directory"), "{}", output_text(&output));
     Node::start(directory.path()).ok(&["status"]);
 }
 
@@ -91,8 +91,8 @@ fn one_address_for_two_purposes_is_a_wrong_configuration() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     for flags in [["--native", &free, "--kafka", &free], ["--kafka", &free, "--http", &free]] {
         let output = refused(directory.path(), &flags);
-        assert_eq!(output.status.code(), Some(78), "{}", said(&output));
-        assert!(said(&output).contains(&format!("{free} is given twice")), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(78), "{}", output_text(&output));
+        assert!(output_text(&output).contains(&format!("{free} is given twice")), "{}", output_text(&output));
     }
 }
 
@@ -101,7 +101,7 @@ fn an_address_that_others_reach_is_refused_unless_it_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
     let refused = start_command(directory.path(), "0.0.0.0:0").output().unwrap();
     assert_eq!(refused.status.code(), Some(78));
-    assert!(said(&refused).contains("--insecure"), "{}", said(&refused));
+    assert!(output_text(&refused).contains("--insecure"), "{}", output_text(&refused));
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was touched");
 }
 
@@ -110,8 +110,8 @@ fn a_cpu_that_is_not_there_is_a_wrong_configuration() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = start_command(directory.path(), "127.0.0.1:0");
     let refused = command.args(["--cores", "8000"]).output().unwrap();
-    assert_eq!(refused.status.code(), Some(78), "{}", said(&refused));
-    assert!(said(&refused).contains("8000"));
+    assert_eq!(refused.status.code(), Some(78), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("8000"));
 }
 
 #[test]
@@ -120,8 +120,8 @@ fn a_directory_of_somebody_else_is_refused_and_left_alone() {
     let letter = directory.path().join("letter.txt");
     std::fs::write(&letter, "dear").unwrap();
     let refused = start_command(directory.path(), "127.0.0.1:0").output().unwrap();
-    assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
-    assert!(said(&refused).contains("letter.txt"), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("letter.txt"), "{}", output_text(&refused));
     assert_eq!(fs::read_to_string(letter).unwrap(), "dear");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing was added");
 }
@@ -137,15 +137,15 @@ fn a_missing_mount_is_not_an_empty_node_and_may_still_come() {
     for backend in BACKENDS {
         for name in ["empty", "noted", "missing"] {
             let output = refused(&at(name), &["--require-existing", "--host", backend]);
-            assert_eq!(output.status.code(), Some(75), "{backend}, {name}: {}", said(&output));
-            assert!(said(&output).contains("require_existing"), "{}", said(&output));
+            assert_eq!(output.status.code(), Some(75), "{backend}, {name}: {}", output_text(&output));
+            assert!(output_text(&output).contains("require_existing"), "{}", output_text(&output));
         }
     }
     assert_eq!(fs::read_dir(at("empty")).unwrap().count(), 0, "nothing was touched");
     assert!(!at("missing").exists());
     std::os::unix::fs::symlink(at("missing/node"), at("link")).unwrap();
     let output = refused(&at("link"), &[]);
-    assert_eq!(output.status.code(), Some(75), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(75), "{}", output_text(&output));
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_file_in_the_place_of_the_directory_is_a_wrong_configuration() {
     fs::write(&file, "").unwrap();
     for data in [file.clone(), file.join("data")] {
         let output = refused(&data, &[]);
-        assert_eq!(output.status.code(), Some(78), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(78), "{}", output_text(&output));
     }
 }
 
@@ -234,7 +234,7 @@ fn a_verb_without_a_node_says_so_at_once() {
     // Nothing listens on port 1 of a machine that runs tests.
     for verb in [&["status"][..], &["topic", "list"], &["consume", "t"], &["subscription", "list"]] {
         let output = Command::new(FLUMEN).args(["--server", "127.0.0.1:1"]).args(verb).output().unwrap();
-        assert_eq!(output.status.code(), Some(69), "{verb:?}: {}", said(&output));
-        assert!(said(&output).contains("127.0.0.1:1"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(69), "{verb:?}: {}", output_text(&output));
+        assert!(output_text(&output).contains("127.0.0.1:1"), "{}", output_text(&output));
     }
 }

@@ -6,7 +6,7 @@
 mod common;
 
 use common::chance::Chance;
-use common::{Ended, Node, said, send_signal, start_command};
+use common::{Ended, Node, output_text, send_signal, start_command};
 use flumen_client::blocking::{Client, Producer, RawConnection, Subscriber};
 use flumen_client::wire::PingRequest;
 use flumen_client::{NewRecord, ProducerSettings, Settings, SubscriberSettings};
@@ -231,7 +231,11 @@ fn a_reader_that_was_stopped_keeps_nobody_waiting_and_then_reads_on_without_a_ga
     assert_eq!(out.next().unwrap().unwrap(), "first");
     send_signal(reading.0.id(), "STOP");
     let written = node.run(&["produce", "t", "--file", file.to_str().unwrap()]);
-    assert!(written.status.success(), "a reader that stands still is no reason to wait: {}", said(&written));
+    assert!(
+        written.status.success(),
+        "a reader that stands still is no reason to wait: {}",
+        output_text(&written)
+    );
     std::thread::sleep(LONG_STOP);
     send_signal(reading.0.id(), "CONT");
     for number in 0..24_000 {
@@ -288,7 +292,7 @@ fn a_core_that_stands_still_ends_the_process() {
     let tool = directory.path().join("stand_still");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/stand_still.c");
     let built = Command::new("cc").args(["-o", tool.to_str().unwrap(), source]).output().unwrap();
-    assert!(built.status.success(), "{}", said(&built));
+    assert!(built.status.success(), "{}", output_text(&built));
     let node = Node::start(&directory.path().join("data"));
     let mut command = Command::new(&tool);
     command.arg(thread_of(&node, "core-1")).stdout(Stdio::piped());

@@ -4,7 +4,7 @@
 
 mod common;
 
-use common::{FLUMEN, Node, lines, node, numbers, said, send_signal, sorted};
+use common::{FLUMEN, Node, lines, node, numbers, output_text, send_signal, sorted};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -40,7 +40,7 @@ fn a_text_comes_back_byte_for_byte_whatever_is_in_it() {
         let path = file.to_str().unwrap();
         node.ok(&["produce", compression, "--raw", "--file", path, "--compression", compression]);
         let back = node.run(&["consume", compression, "--from", "start", "--to-end"]);
-        assert!(back.stdout == text, "{compression}: {}", said(&back));
+        assert!(back.stdout == text, "{compression}: {}", output_text(&back));
     }
 }
 
@@ -78,8 +78,8 @@ fn reading_begins_where_it_is_told_to() {
     assert_eq!(read("@2100-01-01T00:00:00Z"), "");
     for until in [&["--to-end"][..], &["--count", "1"]] {
         let far = node.run(&[&["consume", "orders", "--from", "11"], until].concat());
-        assert_eq!(far.status.code(), Some(64), "{}", said(&far));
-        assert!(said(&far).contains("11"), "{}", said(&far));
+        assert_eq!(far.status.code(), Some(64), "{}", output_text(&far));
+        assert!(output_text(&far).contains("11"), "{}", output_text(&far));
     }
 }
 
@@ -109,13 +109,13 @@ fn a_named_subscription_goes_on_where_it_stopped_and_knows_its_lag() {
     assert_eq!(read(&["--to-end"]), "");
     let refused = node.run(&["subscription", "reset", "billing", "--to", "1000"]);
     assert_eq!(refused.status.code(), Some(64));
-    assert!(said(&refused).contains("nothing was moved"), "{}", said(&refused));
+    assert!(output_text(&refused).contains("nothing was moved"), "{}", output_text(&refused));
     node.ok(&["subscription", "reset", "other", "--to", "end", "--topic", "orders"]);
     assert_eq!(node.ok(&["subscription", "list"]), "billing\nother\n");
 
     node.ok(&["subscription", "delete", "billing"]);
     let gone = node.run(&["subscription", "describe", "billing"]);
-    assert_eq!(gone.status.code(), Some(64), "{}", said(&gone));
+    assert_eq!(gone.status.code(), Some(64), "{}", output_text(&gone));
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_reader_to_the_end_does_not_wait_for_ever_for_a_node_that_is_gone() {
     node.kill();
     let rest = common::collect(out);
     let output = child.wait_with_output().unwrap();
-    assert_eq!(output.status.code(), Some(69), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(69), "{}", output_text(&output));
     assert!(rest.join().unwrap().lines().count() < 399, "the node was gone before the end");
 }
 
@@ -215,7 +215,7 @@ fn trimmed_records_are_gone_and_a_subscription_is_told() {
     assert_eq!(node.ok(&["consume", "orders", "--from", "start", "--to-end"]), numbers(5, 9));
     let output = node.run(&[&args[..], &["--to-end"]].concat());
     assert_eq!(String::from_utf8_lossy(&output.stdout), numbers(5, 9));
-    assert!(said(&output).contains("offsets 2 to 4 are gone"), "{}", said(&output));
+    assert!(output_text(&output).contains("offsets 2 to 4 are gone"), "{}", output_text(&output));
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn what_is_wrong_with_a_request_is_said_with_what_would_be_right() {
         (&["subscription", "reset", "nobody", "--to", "start"], "there is no subscription nobody"),
     ] {
         let output = node.run(args);
-        assert_eq!(output.status.code(), Some(64), "{args:?}: {}", said(&output));
+        assert_eq!(output.status.code(), Some(64), "{args:?}: {}", output_text(&output));
         let error = String::from_utf8(output.stderr.clone()).unwrap();
         assert!(error.starts_with("error: ") && error.contains(wanted), "{args:?}: {error}");
         assert_eq!(error.lines().count(), 1, "{error}");
@@ -282,8 +282,8 @@ fn a_record_over_the_limit_is_refused_and_what_came_before_it_is_written() {
     let (_directory, node) = node();
     node.ok(&["topic", "create", "small", "--set", "max.message.bytes=2048"]);
     let output = node.feed(&["produce", "small"], format!("first\n{}\n", "x".repeat(5000)).as_bytes());
-    assert_eq!(output.status.code(), Some(64), "{}", said(&output));
-    assert!(said(&output).contains("error: "), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(64), "{}", output_text(&output));
+    assert!(output_text(&output).contains("error: "), "{}", output_text(&output));
     let back = node.ok(&["consume", "small", "--from", "start", "--to-end"]);
     assert!(back.is_empty() || back == "first\n", "{back}");
 }
@@ -303,10 +303,10 @@ fn produce_says_how_much_it_wrote_and_never_on_standard_output() {
         (&2.into(), &3.into(), &0.into())
     );
     let output = node.feed(&["produce", "orders", "--acks", "none"], b"a\n");
-    assert!(said(&output).contains("not acknowledged"), "{}", said(&output));
+    assert!(output_text(&output).contains("not acknowledged"), "{}", output_text(&output));
     let output = node.feed(&["produce", "orders"], b"");
     assert_eq!(output.status.code(), Some(0));
-    assert!(said(&output).starts_with("0 records"), "{}", said(&output));
+    assert!(output_text(&output).starts_with("0 records"), "{}", output_text(&output));
 }
 
 #[test]
@@ -343,22 +343,22 @@ fn check_finds_a_clean_directory_whole_and_never_touches_a_running_node() {
     node.produce(&["orders"], &numbers(1, 1000));
     let data = node.data.display().to_string();
     let refused = node.run(&["check", &data]);
-    assert_eq!(refused.status.code(), Some(75), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(75), "{}", output_text(&refused));
     let (_, _, err) = node.terminate();
     let flumen = |args: &[&str]| std::process::Command::new(common::FLUMEN).args(args).output().unwrap();
     let output = flumen(&["--json", "check", &data]);
-    assert_eq!(output.status.code(), Some(0), "{}{err}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}{err}", output_text(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!((&report["whole"], &report["topics"]), (&true.into(), &1.into()));
     let ends: u64 =
         report["partitions"].as_array().unwrap().iter().map(|one| one["end"].as_u64().unwrap()).sum();
     assert_eq!(ends, 1000);
     let text = flumen(&["check", &data]);
-    assert!(said(&text).contains("whole: every checksum holds"), "{}", said(&text));
+    assert!(output_text(&text).contains("whole: every checksum holds"), "{}", output_text(&text));
     let nothing = directory.path().join("nothing").display().to_string();
     assert_eq!(flumen(&["check", &nothing]).status.code(), Some(64));
     let healthy = flumen(&["repair", &data, "--accept-loss", "orders/0"]);
-    assert_eq!(healthy.status.code(), Some(64), "what is whole is never given up: {}", said(&healthy));
+    assert_eq!(healthy.status.code(), Some(64), "what is whole is never given up: {}", output_text(&healthy));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use flumen_model::{NodeId, RaftGroupId, ShardId, TopicId};
 
 /// So many new leaders go into one frame; more go into further ones.
-const LEADERS_TOLD_AT_ONCE: usize = 100_000;
+const LEADERS_PER_FRAME_MAX: usize = 100_000;
 
 message! {
     /// Asks who leads the partitions of topics. From then on the client is told of each new leader of theirs.
@@ -68,7 +68,7 @@ message! {
 
 /// Writes what a client is told of new leaders behind `out`.
 pub fn encode_led(leaders: &[Leader], out: &mut BytesMut) {
-    for some in leaders.chunks(LEADERS_TOLD_AT_ONCE) {
+    for some in leaders.chunks(LEADERS_PER_FRAME_MAX) {
         let led = Led { leaders: some.to_vec() };
         frame::write(FrameKind::Led.number(), 0, out, |out| Body::put(&led, out)).expect("so many fit");
     }

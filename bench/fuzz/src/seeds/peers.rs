@@ -14,7 +14,7 @@ use flumen_replication::{
 use std::collections::BTreeMap;
 
 pub(super) fn seeds() -> Vec<Seed> {
-    let messages = conversation();
+    let messages = sample_messages();
     let mut seeds: Vec<Seed> =
         messages.iter().map(|(kind, message)| seed("raft_message", kind, raft_message(message))).collect();
     let groups: Vec<_> = (17..).map(RaftGroupId).zip(messages.into_values()).collect();
@@ -30,12 +30,12 @@ pub(super) fn seeds() -> Vec<Seed> {
 fn requests() -> Vec<Seed> {
     let mut seeds: Vec<Seed> = Vec::new();
     // Questions to consumer groups come one at a time: so many draws meet nearly all.
-    for (request, answer) in (0..20).flat_map(flumen_cores::fuzz_targets::samples) {
-        for (target, parcel) in [
+    for (request, response) in (0..20).flat_map(flumen_cores::fuzz_targets::samples) {
+        for (target, frame) in [
             ("node_request", AnyRequest::encode(request, 7).expect("it is small")),
-            ("node_answer", AnyResponse::encode(Ok(answer), 7)),
+            ("node_answer", AnyResponse::encode(Ok(response), 7)),
         ] {
-            let bytes = parcel.concat();
+            let bytes = frame.concat();
             let name = format!("kind-{:02}", bytes[8]);
             if !seeds.iter().any(|(of, known, _)| (*of, known) == (target, &name)) {
                 seeds.push(seed(target, name, bytes));
@@ -55,31 +55,31 @@ fn raft_message(message: &Message) -> Vec<u8> {
 
 /// The longest message of each kind that three replicas say: two are born together, the third joins, and the leader hands
 /// over.
-fn conversation() -> BTreeMap<String, Message> {
+fn sample_messages() -> BTreeMap<String, Message> {
     let conf = Conf::of_voters([1, 2].map(ReplicaId));
-    let birth = Driver::birth(Point { index: Index(1), term: Term(1), conf });
+    let bootstrap = Driver::birth(Point { index: Index(1), term: Term(1), conf });
     let replica = |id, restored| Driver::new(Config::new(ReplicaId(id), 1), restored);
-    let mut group = [replica(1, birth.clone()), replica(2, birth), replica(3, Restored::joining())];
-    let mut said = BTreeMap::new();
+    let mut group = [replica(1, bootstrap.clone()), replica(2, bootstrap), replica(3, Restored::joining())];
+    let mut longest_by_kind = BTreeMap::new();
     group[0].campaign(0);
-    talk(&mut group, &mut said);
+    deliver_all(&mut group, &mut longest_by_kind);
     let learner = ConfChange::one(ReplicaId(3), Role::Learner);
     let in_force = group[0].conf_index();
     group[0].propose_conf(in_force, &learner).expect("it leads");
     group[0].propose(EntryKind::Batch, batch(Compression::None, 2, None)).expect("it leads");
     group[0].propose(EntryKind::Command, Bytes::from_static(b"command")).expect("it leads");
-    talk(&mut group, &mut said);
+    deliver_all(&mut group, &mut longest_by_kind);
     for tick in 1..50 {
         group.iter_mut().for_each(|driver| driver.tick(tick));
-        talk(&mut group, &mut said);
+        deliver_all(&mut group, &mut longest_by_kind);
     }
     group[0].transfer_leader(ReplicaId(2));
-    talk(&mut group, &mut said);
-    said
+    deliver_all(&mut group, &mut longest_by_kind);
+    longest_by_kind
 }
 
 /// Until nobody has anything to say.
-fn talk(group: &mut [Driver; 3], said: &mut BTreeMap<String, Message>) {
+fn deliver_all(group: &mut [Driver; 3], longest_by_kind: &mut BTreeMap<String, Message>) {
     loop {
         let mut messages = Vec::new();
         for driver in group.iter_mut() {
@@ -97,7 +97,7 @@ fn talk(group: &mut [Driver; 3], said: &mut BTreeMap<String, Message>) {
         for message in messages {
             let words = format!("{message:?}");
             let kind = words.split(' ').next().unwrap_or_default().trim_start_matches("Msg").to_lowercase();
-            let longest = said.entry(kind).or_insert_with(|| message.clone());
+            let longest = longest_by_kind.entry(kind).or_insert_with(|| message.clone());
             if message.payload_bytes() > longest.payload_bytes() {
                 *longest = message.clone();
             }

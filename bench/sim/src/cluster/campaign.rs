@@ -6,7 +6,7 @@ use super::plan::{ClusterPlan, ClusterScenario, scenarios};
 use super::run::{ClusterVerdict, run};
 use super::shrink::shrink;
 use crate::oracle::Promise;
-use crate::report::{Stats, Story};
+use crate::report::{EventLog, Stats};
 use indicatif::ProgressBar;
 use std::io;
 use std::num::NonZeroUsize;
@@ -79,7 +79,7 @@ impl Campaign {
             io::Result::Ok(())
         })?;
         bar.finish_and_clear();
-        failed.inspect(|verdict| self.tell(verdict));
+        failed.inspect(|verdict| self.report(verdict));
         let (seconds, seeds) = (book.spent.as_secs_f64(), book.clean.len() + book.broken.len());
         println!("{stats}");
         println!("{seeds} seeds in {seconds:.1} s: {:.2} seeds/s", seeds as f64 / seconds);
@@ -105,9 +105,9 @@ impl Campaign {
 
     fn one(&self, seed: u64) -> ClusterVerdict {
         let scenario = self.scenario.unwrap_or_else(|| ClusterScenario::drawn(seed));
-        let story = if self.trace { Story::aloud() } else { Story::silent() };
+        let event_log = if self.trace { EventLog::verbose() } else { EventLog::silent() };
         let plan = ClusterPlan::of(seed, scenario, self.outage_max);
-        run(&ClusterPlan { except: self.except.clone(), ..plan }, story)
+        run(&ClusterPlan { except: self.except.clone(), ..plan }, event_log)
     }
 
     fn mention(&self, verdict: &ClusterVerdict) {
@@ -120,7 +120,7 @@ impl Campaign {
         }
     }
 
-    fn tell(&self, verdict: &ClusterVerdict) {
+    fn report(&self, verdict: &ClusterVerdict) {
         let violation = verdict.violation.as_ref().expect("only failures are told");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
         let (shrunk, tries) = shrink(&verdict.plan, violation.promise);
@@ -131,7 +131,7 @@ impl Campaign {
                 println!("        THE SAME PLAN DID NOT FAIL AGAIN: a run depends on more than its seed\n")
             }
         }
-        shrunk.story.iter().for_each(|line| println!("  {line}"));
+        shrunk.event_log.iter().for_each(|line| println!("  {line}"));
         let (seed, name, outage) = (verdict.plan.seed, verdict.plan.scenario, self.outage_max.as_millis());
         println!(
             "\nagain: cargo run --release -p flumen-sim -- --cluster --seed {seed} --scenario {name} --outage-ms {outage} --trace"

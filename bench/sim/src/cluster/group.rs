@@ -157,19 +157,19 @@ impl Committer {
 
     fn refused(&self, what: &str, code: Option<i16>) {
         let why = format!("node {}: {what}: {code:?}", self.at + 1);
-        self.scene.whisper(|| why.clone());
+        self.scene.log_verbose(|| why.clone());
         *self.progress.refusal.borrow_mut() = why;
     }
 
     async fn find_coordinator(&mut self) {
         self.scene.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(self.group.clone());
-        let told = self.rpc.request(Api::FindCoordinator, &request, self.request_timeout).await;
-        let told: Option<FindCoordinatorResponse> = told;
-        let told = told.filter(|told| told.error_code == codes::NONE);
+        let response = self.rpc.request(Api::FindCoordinator, &request, self.request_timeout).await;
+        let response: Option<FindCoordinatorResponse> = response;
+        let response = response.filter(|response| response.error_code == codes::NONE);
         let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
-        let named =
-            told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
+        let named = response
+            .and_then(|response| (0..self.scene.plan.nodes).find(|node| is_it(node, response.host.as_str())));
         // Every node takes commits, and passes them on.
         named.into_iter().for_each(|node| self.scene.coordinates(node));
         self.at = self.scene.plan.next_node(self.at, named);

@@ -16,33 +16,34 @@ use std::time::Duration;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Somebody new leads after this long at the latest, where anybody does.
-const ELECTS_WITHIN: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whoever looks for a new leader asks each node so often, and waits no longer for an answer.
-const HERALD: Duration = Duration::from_millis(1);
-const HERALD_WAITS: Duration = Duration::from_millis(20);
+const WATCH_INTERVAL: Duration = Duration::from_millis(1);
+const WATCH_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Waits until a node says for the first time that it leads the topic's first partition, and gives it; not `before`, which led until
 /// now and may be gone.
 pub(super) async fn next_leader(scene: &Rc<Scene>, before: usize) -> Option<usize> {
     let key = scene.key(0);
     let newest = scene.book.terms.borrow().newest(key);
-    let herald = |node| {
-        let mut guide = Guide::new(scene, "herald", key).with_request_timeout(HERALD_WAITS);
+    let watcher = |node| {
+        let mut guide = Guide::new(scene, "herald", key).with_request_timeout(WATCH_TIMEOUT);
         guide.connect_to(node);
         guide
     };
-    let mut heralds: Vec<Guide> = (0..scene.plan.nodes).filter(|node| *node != before).map(herald).collect();
-    let until = scene.backend.now().plus(ELECTS_WITHIN);
+    let mut watchers: Vec<Guide> =
+        (0..scene.plan.nodes).filter(|node| *node != before).map(watcher).collect();
+    let until = scene.backend.now().plus(ELECTION_TIMEOUT);
     while scene.backend.now() < until && !scene.book.is_broken() {
-        for herald in &mut heralds {
-            if let Some((node, epoch)) = herald.told().await
-                && node == herald.at
+        for watcher in &mut watchers {
+            if let Some((node, epoch)) = watcher.leader_in_metadata().await
+                && node == watcher.at
                 && epoch > newest
             {
                 return Some(node);
             }
         }
-        scene.backend.sleep(HERALD).await;
+        scene.backend.sleep(WATCH_INTERVAL).await;
     }
     None
 }
@@ -116,21 +117,21 @@ impl Guide {
     /// The node that was asked does not lead, or does not answer.
     pub(super) async fn look_elsewhere(&mut self) {
         self.scene.backend.sleep(RETRY_BACKOFF).await;
-        let named = self.told().await.map(|(node, _)| node);
+        let named = self.leader_in_metadata().await.map(|(node, _)| node);
         self.connect_to(self.scene.plan.next_node(self.at, named));
     }
 
     /// The leader that the node's metadata name, and its term.
-    pub(super) async fn told(&mut self) -> Option<(usize, i32)> {
+    pub(super) async fn leader_in_metadata(&mut self) -> Option<(usize, i32)> {
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let told: MetadataResponse = self.request(Api::Metadata, &request).await?;
-        let topic = told.topics.iter().find(|topic| topic.name.as_ref() == Some(&self.topic))?;
+        let metadata: MetadataResponse = self.request(Api::Metadata, &request).await?;
+        let topic = metadata.topics.iter().find(|topic| topic.name.as_ref() == Some(&self.topic))?;
         let part = topic.partitions.iter().find(|part| part.partition_index == self.key.number as i32)?;
-        let broker = told.brokers.iter().find(|broker| broker.node_id == part.leader_id)?;
+        let broker = metadata.brokers.iter().find(|broker| broker.node_id == part.leader_id)?;
         let node =
             (0..self.scene.plan.nodes).find(|node| site::ip(*node).to_string() == broker.host.as_str())?;
         // A node that shows itself alone says nothing of who leads.
-        if told.brokers.len() > 1 && part.leader_epoch >= 0 && self.topic == site::topic() {
+        if metadata.brokers.len() > 1 && part.leader_epoch >= 0 && self.topic == site::topic() {
             self.scene.leads(self.key, part.leader_epoch, node);
         }
         Some((node, part.leader_epoch))

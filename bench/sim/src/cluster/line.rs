@@ -201,7 +201,7 @@ impl Line {
     }
 
     fn refused(&self, why: &str) {
-        self.scene.whisper(|| format!("producer {} of {TOPIC} {}: {why}", self.number, self.part));
+        self.scene.log_verbose(|| format!("producer {} of {TOPIC} {}: {why}", self.number, self.part));
         why.clone_into(&mut self.progress.refusal.borrow_mut());
     }
 
@@ -238,13 +238,18 @@ impl Line {
             .with_transaction_timeout_ms(60_000)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let told: Option<InitProducerIdResponse> = self.guide.request(Api::InitProducerId, &request).await;
-        let Some(told) = told else { return false };
-        if told.error_code != codes::NONE {
-            self.refused(&format!("no producer id of node {}: {}", self.guide.node() + 1, told.error_code));
+        let response: Option<InitProducerIdResponse> =
+            self.guide.request(Api::InitProducerId, &request).await;
+        let Some(response) = response else { return false };
+        if response.error_code != codes::NONE {
+            self.refused(&format!(
+                "no producer id of node {}: {}",
+                self.guide.node() + 1,
+                response.error_code
+            ));
             return false;
         }
-        self.identity = Some((ProducerId(told.producer_id.0), told.producer_epoch));
+        self.identity = Some((ProducerId(response.producer_id.0), response.producer_epoch));
         true
     }
 }

@@ -25,7 +25,7 @@ const GROUP: &str = "workers";
 /// A member is gone when its coordinator has not heard of it for so long.
 const SESSION: Duration = Duration::from_secs(5);
 /// A coordinator that is deposed may go on hearing members for a while, of which the next one knows nothing.
-const HEARD_BY_NOBODY: Duration = Duration::from_secs(2);
+const DEPOSED_COORDINATOR_GRACE: Duration = Duration::from_secs(2);
 const REBALANCE: Duration = Duration::from_secs(3);
 /// A join waits for all members, and for those that are gone.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -119,12 +119,12 @@ impl Member {
     async fn find_coordinator(&mut self) {
         self.scene.backend.sleep(RETRY_BACKOFF).await;
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str(GROUP));
-        let told: Option<FindCoordinatorResponse> =
+        let response: Option<FindCoordinatorResponse> =
             self.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
-        let told = told.filter(|told| told.error_code == codes::NONE);
+        let response = response.filter(|response| response.error_code == codes::NONE);
         let is_it = |node: &usize, host: &str| site::ip(*node).to_string() == host;
-        let named =
-            told.and_then(|told| (0..self.scene.plan.nodes).find(|node| is_it(node, told.host.as_str())));
+        let named = response
+            .and_then(|response| (0..self.scene.plan.nodes).find(|node| is_it(node, response.host.as_str())));
         self.at = self.scene.plan.next_node(self.at, named);
         self.rpc.connect_to(site::kafka(self.at));
     }
@@ -134,7 +134,7 @@ impl Member {
         self.scene.book.oracle.borrow_mut().groups.membership_request(GROUP, returning.as_deref());
         let joined = self.request_join().await;
         let now = self.now();
-        self.scene.whisper(|| {
+        self.scene.log_verbose(|| {
             let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
             format!("member {} asks node {} to join: {response:?}", self.number, self.at + 1)
         });
@@ -174,11 +174,11 @@ impl Member {
 
     /// Asks for membership; a new member is given an id first and joins with it (KIP-394).
     async fn request_join(&mut self) -> Option<JoinGroupResponse> {
-        let said =
+        let subscription =
             ConsumerProtocolSubscription::default().with_topics(vec![StrBytes::from_static_str(TOPIC)]);
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str("range"))
-            .with_metadata(consumer(&said));
+            .with_metadata(consumer(&subscription));
         let mut request = JoinGroupRequest::default()
             .with_group_id(group_id())
             .with_group_instance_id(self.instance.as_deref().map(text))
@@ -226,8 +226,8 @@ impl Member {
         if self.scene.plan.with_the_members {
             self.scene.mark_sync_point();
         }
-        self.scene.whisper(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
-        let session = (SESSION - HEARD_BY_NOBODY).as_nanos() as u64;
+        self.scene.log_verbose(|| format!("{by:?} of {GROUP} has {owned:?}, says node {}", self.at + 1));
+        let session = (SESSION - DEPOSED_COORDINATOR_GRACE).as_nanos() as u64;
         self.scene.book.oracle.borrow_mut().assigned(GROUP, &by, &owned, (requested_at, now), session);
         self.belonging = Some(Belonging { by, owned });
         self.beats_at = 0;
@@ -264,14 +264,14 @@ impl Member {
         let requested_at = self.now();
         let response: Option<HeartbeatResponse> =
             self.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
-        self.take_word(&by, response.map(|response| response.error_code), requested_at).await;
+        self.handle_code(&by, response.map(|response| response.error_code), requested_at).await;
         if self.belonging.is_some() {
             self.beats_at = self.scene.backend.now().plus(BEATS_EVERY).0;
         }
     }
 
     /// What a node says to a member of a generation.
-    async fn take_word(&mut self, by: &Credentials, code: Option<i16>, requested_at: u64) {
+    async fn handle_code(&mut self, by: &Credentials, code: Option<i16>, requested_at: u64) {
         match code {
             Some(codes::NONE) => {
                 self.progress.acked_at.set(self.now());
@@ -280,7 +280,7 @@ impl Member {
             }
             Some(code) if turns_away(code) => {
                 self.scene.count(&format!("members turned away: {code}"), 1);
-                self.scene.whisper(|| format!("node {} turns {by:?} away: {code}", self.at + 1));
+                self.scene.log_verbose(|| format!("node {} turns {by:?} away: {code}", self.at + 1));
                 let now = self.now();
                 self.scene.book.oracle.borrow_mut().turned_away(GROUP, by, now);
                 self.part();
@@ -352,7 +352,7 @@ impl Member {
         let is_idle = belonging.owned.is_empty();
         self.belonging = Some(belonging);
         if !is_idle {
-            self.take_word(&by, code, requested_at).await;
+            self.handle_code(&by, code, requested_at).await;
         }
     }
 
@@ -386,7 +386,8 @@ impl Member {
         let parts = response?.topics.into_iter().flat_map(|topic| topic.partitions);
         let code = parts.map(|part| part.error_code).find(|code| *code != codes::NONE).unwrap_or(codes::NONE);
         let now = self.now();
-        self.scene.whisper(|| format!("{:?} commits {offsets:?} on node {}: {code}", who.by, self.at + 1));
+        self.scene
+            .log_verbose(|| format!("{:?} commits {offsets:?} on node {}: {code}", who.by, self.at + 1));
         let mut oracle = self.scene.book.oracle.borrow_mut();
         match code {
             codes::NONE => oracle.committed(GROUP, id, &who.by, requested_at, now),

@@ -121,7 +121,7 @@ impl Operator {
         while !self.scene.book.is_broken() {
             let response: Option<A> = self.rpc.request(api, request, 2 * REQUEST_TIMEOUT).await;
             let code = response.and_then(&code_of);
-            self.scene.whisper(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
+            self.scene.log_verbose(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
             if let Some(code) = code.filter(|code| certain.contains(code)) {
                 self.progress.acked_at.set(self.now());
                 return Some((code, is_first));
@@ -166,7 +166,7 @@ impl Operator {
             self.at = (self.at + 1) % self.scene.plan.nodes;
             self.rpc.connect_to(site::kafka(self.at));
         }
-        self.scene.say(|| format!("there is a topic {name} with {partitions} partitions"));
+        self.scene.log(|| format!("there is a topic {name} with {partitions} partitions"));
         self.scene.count("topics made", 1);
         self.scene.book.oracle.borrow_mut().topics.made(key);
         self.topics[which] = Some(key);
@@ -193,7 +193,7 @@ impl Operator {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
             return self.scene.report(Promise::DeletedComesBack, what);
         }
-        self.scene.say(|| format!("topic {name} is deleted"));
+        self.scene.log(|| format!("topic {name} is deleted"));
         self.scene.count("topics deleted", 1);
         let now = self.now();
         self.scene.book.oracle.borrow_mut().topics.deleted(key, now);
@@ -285,8 +285,8 @@ impl Operator {
                 guide.look_elsewhere().await;
                 continue;
             };
-            let (start, words) = (part.low_watermark as u64, self.scene.words(key));
-            self.scene.say(|| format!("{words} begins at {start} now"));
+            let (start, words) = (part.low_watermark as u64, self.scene.describe(key));
+            self.scene.log(|| format!("{words} begins at {start} now"));
             self.scene.count("deletions of records", 1);
             if start < to {
                 let what = format!("{words} begins at {start} after a deletion up to {to}");

@@ -61,7 +61,7 @@ pub(super) async fn reread(scene: Rc<Scene>, part: u32) {
             }
             let waited = scene.backend.now().since(since);
             if waited > SERVES_ON_WITHIN && next < scene.end_of(key) {
-                let words = scene.words(key);
+                let words = scene.describe(key);
                 let what = format!(
                     "nobody has given {words} from {next} on for {waited:?}, and one disk has rotted"
                 );
@@ -110,7 +110,7 @@ pub(super) async fn fetch(
             scene.count(&format!("fetches refused: {code}"), 1);
             let trimmed = scene.book.oracle.borrow().topics.part(key).trim_requested;
             if code == Code::OffsetOutOfRange.kafka() && next >= trimmed {
-                let (node, words) = (node + 1, scene.words(key));
+                let (node, words) = (node + 1, scene.describe(key));
                 let what = format!(
                     "node {node} sends a reader of {words} away, who is at {next}, and all below {known} is acked or read"
                 );
@@ -131,9 +131,9 @@ fn take(
 ) -> (u64, Reading) {
     let reading = open(records);
     scene.count("records read", reading.records.len() as u64);
-    scene.whisper(|| {
+    scene.log_verbose(|| {
         let ends = reading.batches.last().map(|batch| batch.1);
-        let (node, words) = (node + 1, scene.words(key));
+        let (node, words) = (node + 1, scene.describe(key));
         format!("node {node} gives {words} from {next} to {ends:?}, which ends at {high_watermark}")
     });
     for batch in Batches::new(records) {
@@ -150,7 +150,7 @@ fn take(
 /// What is acked or read lies before the end, whichever node says where that is.
 fn judge_end(scene: &Scene, key: PartKey, node: usize, what: &str, known: u64, end: u64) {
     if end < known {
-        let (node, words) = (node + 1, scene.words(key));
+        let (node, words) = (node + 1, scene.describe(key));
         let what =
             format!("{what} on node {node} says that {words} ends at {end}, and it ended at {known} before");
         scene.report(Promise::EndStays, what);
@@ -186,7 +186,7 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
 fn judge_start(scene: &Scene, key: PartKey, node: usize, known: u64, start: u64) {
     scene.count("starts told", 1);
     if start < known {
-        let (node, words) = (node + 1, scene.words(key));
+        let (node, words) = (node + 1, scene.describe(key));
         let what = format!(
             "node {node} says that {words} begins at {start}, and all below {known} was deleted before"
         );

@@ -13,7 +13,7 @@ use super::site::{self, Site};
 use super::trouble::Trouble;
 use super::{FORMS_WITHIN, REPLICAS, SERVES_ON_WITHIN, TOPIC, guide::Guide, reader, verify};
 use crate::oracle::{Oracle, Promise, Violation};
-use crate::report::{Stats, Story, counted};
+use crate::report::{EventLog, Stats, counted};
 use crate::run::{DATA, faults, take_panic};
 use flumen_io::IoBackend;
 use flumen_io::mem::{ClusterMachine, MemBackend, MemCluster, MemMachine, MemWorld};
@@ -54,22 +54,22 @@ pub struct ClusterVerdict {
     /// Simulated events.
     pub events: u64,
     /// What happened last, when the story was kept.
-    pub story: Vec<String>,
+    pub event_log: Vec<String>,
 }
 
 /// Lives through a plan.
-pub fn run(plan: &ClusterPlan, story: Story) -> ClusterVerdict {
-    let (listens, aloud) = (story.listens(), story.is_aloud());
-    let book = Rc::new(Book::new(story, &plan.except));
+pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
+    let (is_enabled, verbose) = (event_log.is_enabled(), event_log.is_verbose());
+    let book = Rc::new(Book::new(event_log, &plan.except));
     let cluster = MemCluster::new();
-    cluster.set_story(aloud);
+    cluster.set_event_log(verbose);
     cluster.set_poll_budget(Some(POLLS_MAX));
     let machine = |number| cluster.machine(&format!("node {}", number + 1), site::ip(number));
     let machines: Vec<ClusterMachine> = (0..plan.nodes).map(machine).collect();
     if !plan.is_new {
         give_disks(&machines, plan.cores);
     }
-    let (lived, logged) = counted(aloud, || {
+    let (lived, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &book);
             if !book.is_broken() {
@@ -86,12 +86,12 @@ pub fn run(plan: &ClusterPlan, story: Story) -> ClusterVerdict {
     stats.count("seeds", 1);
     stats.count("events", events);
     faults::counts(&cluster.fired()).for_each(|(name, times)| stats.count(&format!("fault: {name}"), times));
-    let mut story = if listens { book.story.borrow().lines() } else { Vec::new() };
-    let machines_story = cluster.take_story();
-    story.extend(machines_story.into_iter().rev().take(MACHINE_LINES).rev());
+    let mut event_log = if is_enabled { book.event_log.borrow().lines() } else { Vec::new() };
+    let machine_events = cluster.take_event_log();
+    event_log.extend(machine_events.into_iter().rev().take(MACHINE_LINES).rev());
     cluster.scrap();
     let violation = book.oracle.borrow().violation().cloned();
-    ClusterVerdict { plan: plan.clone(), violation, stats, trace, events, story }
+    ClusterVerdict { plan: plan.clone(), violation, stats, trace, events, event_log }
 }
 
 thread_local! {
@@ -206,7 +206,7 @@ async fn conduct(scene: &Rc<Scene>) {
     for trouble in under_way {
         trouble.await;
     }
-    scene.say(|| "all troubles are over".to_string());
+    scene.log(|| "all troubles are over".to_string());
     scene.heal_links();
     scene.sites.iter().for_each(|site| site.heal());
     reshaped.await;
@@ -227,7 +227,7 @@ async fn conduct(scene: &Rc<Scene>) {
 /// One node is in trouble, and clients must be served by the others before it is over.
 async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble) {
     verify::all_are_served(scene, steady).await;
-    let (told, lasts) = (format!("{:?} of {:?}", trouble.kind, trouble.whom), trouble.lasts);
+    let (description, lasts) = (format!("{:?} of {:?}", trouble.kind, trouble.whom), trouble.lasts);
     let under_way = scene.backend.spawn(trouble.befall(scene.clone()));
     let served_since = scene.backend.now().plus(SERVES_ON_WITHIN).0;
     if !scene.wait(lasts - LOOKS_BEFORE).await {
@@ -236,8 +236,10 @@ async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble)
     let waiting = steady.iter().filter(|line| line.acked_at.get() < served_since);
     let why: Vec<_> = waiting.map(|line| line.refusal.borrow().clone()).collect();
     if !why.is_empty() {
-        let what =
-            format!("{} clients are not served {SERVES_ON_WITHIN:?} after {told} began: {why:?}", why.len());
+        let what = format!(
+            "{} clients are not served {SERVES_ON_WITHIN:?} after {description} began: {why:?}",
+            why.len()
+        );
         scene.report(Promise::ServesOn, what);
     }
     under_way.await;
@@ -260,7 +262,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
         if scene.used().all(|site| site.is_ready()) {
             match create(scene, &mut guide).await {
                 Ok(()) => {
-                    scene.say(|| format!("there is a topic {TOPIC}"));
+                    scene.log(|| format!("there is a topic {TOPIC}"));
                     scene.book.oracle.borrow_mut().topics.made(scene.topic());
                     return true;
                 }

@@ -27,8 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 ///
 /// # Errors
 /// What keeps the machines from running.
-pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> std::io::Result<()> {
-    tell(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
+pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -> std::io::Result<()> {
+    report(format!("metadata: {} bytes", metadata_bytes(nodes, partitions)));
     let cluster = MemCluster::new();
     cluster.set_poll_budget(None);
     let machines: Vec<_> =
@@ -41,7 +41,7 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
             "the nodes do not join"
         );
         backend.sleep(QUIESCES_AFTER).await;
-        tell(format!("{nodes} nodes have joined"));
+        report(format!("{nodes} nodes have joined"));
         let mut rpc = NativeClient::at(&backend, "scale", site::native(0));
         for (name, partitions) in topics(partitions) {
             match rpc
@@ -52,20 +52,20 @@ pub fn run(nodes: usize, partitions: usize, tell: impl Fn(String) + 'static) -> 
                 )
                 .await
             {
-                Response::Refused(error) if error.code != Code::TopicExists => return tell(error.message),
+                Response::Refused(error) if error.code != Code::TopicExists => return report(error.message),
                 _ => {}
             }
         }
         until_led(&backend, &handles, partitions).await;
-        tell(format!("{partitions} partitions are led"));
-        count_heartbeats(&backend, &handles, "at rest", &tell).await;
+        report(format!("{partitions} partitions are led"));
+        count_heartbeats(&backend, &handles, "at rest", &report).await;
         machines[nodes - 1].cut_power();
         handles.pop();
-        tell(format!(
+        report(format!(
             "a machine is dead: all are led again after {:.1?}",
             until_led(&backend, &handles, partitions).await
         ));
-        count_heartbeats(&backend, &handles, "while it is away", &tell).await;
+        count_heartbeats(&backend, &handles, "while it is away", &report).await;
     };
     cluster.run(1, script).map(drop)
 }
@@ -101,13 +101,18 @@ async fn until_led(backend: &MemBackend, handles: &[Arc<Handle>], partitions: us
     backend.now().since(began)
 }
 
-async fn count_heartbeats(backend: &MemBackend, handles: &[Arc<Handle>], when: &str, tell: &impl Fn(String)) {
+async fn count_heartbeats(
+    backend: &MemBackend,
+    handles: &[Arc<Handle>],
+    when: &str,
+    report: &impl Fn(String),
+) {
     backend.sleep(QUIESCES_AFTER).await;
     let (_, before) = look(backend, handles).await;
-    tell("counting for a second".to_owned());
+    report("counting for a second".to_owned());
     backend.sleep(Duration::from_secs(1) - POLL_INTERVAL).await;
     let sent = look(backend, handles).await.1 - before;
-    tell(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
+    report(format!("{when}: {} heartbeats and answers a second from each node", sent / handles.len() as u64));
 }
 
 /// What a checkpoint of the same topics takes.

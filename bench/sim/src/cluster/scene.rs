@@ -7,7 +7,7 @@ use super::site::Site;
 use super::{REPLICAS, TOPIC};
 use crate::oracle::{Oracle, PartKey, ProducerKind, Promise, Sent, TopicKey, Wish};
 use crate::payload::{RecordId, value};
-use crate::report::{Stats, Story};
+use crate::report::{EventLog, Stats};
 use flumen_io::IoBackend;
 use flumen_io::mem::{Link, MemBackend, MemCluster};
 use std::cell::{Cell, RefCell};
@@ -24,7 +24,7 @@ pub(super) struct Book {
     pub(super) terms: RefCell<Terms>,
     pub(super) disks: RefCell<Disks>,
     pub(super) stats: RefCell<Stats>,
-    pub(super) story: RefCell<Story>,
+    pub(super) event_log: RefCell<EventLog>,
     /// Machines that are no part of the cluster in the end.
     pub(super) unused: RefCell<Vec<usize>>,
     /// Promises that are known to be broken, and not looked at.
@@ -32,14 +32,14 @@ pub(super) struct Book {
 }
 
 impl Book {
-    pub(super) fn new(story: Story, except: &[Promise]) -> Book {
+    pub(super) fn new(event_log: EventLog, except: &[Promise]) -> Book {
         Book {
             except: except.to_vec(),
             oracle: RefCell::default(),
             terms: RefCell::default(),
             disks: RefCell::default(),
             stats: RefCell::default(),
-            story: RefCell::new(story),
+            event_log: RefCell::new(event_log),
             unused: RefCell::default(),
         }
     }
@@ -77,7 +77,7 @@ pub(super) struct Scene {
     pub(super) book: Rc<Book>,
     topic: TopicKey,
     /// The newest log start and end of each partition that a client was told.
-    told: RefCell<BTreeMap<PartKey, (u64, u64)>>,
+    bounds: RefCell<BTreeMap<PartKey, (u64, u64)>>,
     /// Who acked last.
     leader: Cell<usize>,
     /// Who lent records of the queue last.
@@ -114,7 +114,7 @@ impl Scene {
             sites,
             book,
             topic,
-            told: RefCell::default(),
+            bounds: RefCell::default(),
             leader: Cell::new(0),
             queue_leader: Cell::new(0),
             coordinator: Cell::new(0),
@@ -140,30 +140,30 @@ impl Scene {
     }
 
     /// A partition in words.
-    pub(super) fn words(&self, key: PartKey) -> String {
+    pub(super) fn describe(&self, key: PartKey) -> String {
         format!("{} {}", self.name_of(key), key.number)
     }
 
     /// The newest log start of a partition that a client was told: no node may name an older one from then on.
     pub(super) fn start_of(&self, key: PartKey) -> u64 {
-        self.told.borrow().get(&key).map_or(0, |told| told.0)
+        self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.0)
     }
 
     pub(super) fn note_start(&self, key: PartKey, start: u64) {
-        let mut told = self.told.borrow_mut();
-        let known = told.entry(key).or_default();
+        let mut bounds = self.bounds.borrow_mut();
+        let known = bounds.entry(key).or_default();
         known.0 = start.max(known.0);
     }
 
     /// What is acked, read or was told to be the end lies before the end from then on.
     pub(super) fn end_of(&self, key: PartKey) -> u64 {
-        let told = self.told.borrow().get(&key).map_or(0, |told| told.1);
-        told.max(self.book.oracle.borrow().topics.part(key).end)
+        let bounds = self.bounds.borrow().get(&key).map_or(0, |bounds| bounds.1);
+        bounds.max(self.book.oracle.borrow().topics.part(key).end)
     }
 
     pub(super) fn note_end(&self, key: PartKey, end: u64) {
-        let mut told = self.told.borrow_mut();
-        let known = told.entry(key).or_default();
+        let mut bounds = self.bounds.borrow_mut();
+        let known = bounds.entry(key).or_default();
         known.1 = end.max(known.1);
     }
 
@@ -198,7 +198,7 @@ impl Scene {
 
     pub(super) fn coordinates(&self, node: usize) {
         if self.coordinator.replace(node) != node {
-            self.say(|| format!("node {} coordinates groups", node + 1));
+            self.log(|| format!("node {} coordinates groups", node + 1));
         }
     }
 
@@ -240,14 +240,14 @@ impl Scene {
         self.is_over.set(true);
     }
 
-    pub(super) fn say(&self, what: impl FnOnce() -> String) {
-        self.book.story.borrow_mut().say(self.backend.now().0 - self.began_at, what);
+    pub(super) fn log(&self, what: impl FnOnce() -> String) {
+        self.book.event_log.borrow_mut().log(self.backend.now().0 - self.began_at, what);
     }
 
     /// What fills a story without telling much: for whoever wants to hear everything.
-    pub(super) fn whisper(&self, what: impl FnOnce() -> String) {
-        if self.book.story.borrow().is_aloud() {
-            self.say(what);
+    pub(super) fn log_verbose(&self, what: impl FnOnce() -> String) {
+        if self.book.event_log.borrow().is_verbose() {
+            self.log(what);
         }
     }
 
@@ -259,7 +259,7 @@ impl Scene {
         if self.book.except.contains(&promise) {
             return self.count(&format!("known: {promise}"), 1);
         }
-        self.say(|| format!("BROKEN {promise}: {what}"));
+        self.log(|| format!("BROKEN {promise}: {what}"));
         self.book.oracle.borrow_mut().report(promise, what);
     }
 
@@ -296,9 +296,9 @@ impl Scene {
     pub(super) fn acked(&self, acked: &Acked) {
         let now = self.backend.now().0;
         if self.leader.replace(acked.node) != acked.node {
-            self.say(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
+            self.log(|| format!("node {} acks {TOPIC} {}", acked.node + 1, acked.part));
         }
-        self.whisper(|| format!("{:?} are acked at {TOPIC} {} {:?}", acked.ids, acked.part, acked.base));
+        self.log_verbose(|| format!("{:?} are acked at {TOPIC} {} {:?}", acked.ids, acked.part, acked.base));
         self.count("records acked", acked.ids.len() as u64);
         for (place, id) in (0..).zip(&acked.ids) {
             let offset = acked.base.map(|base| base + place);
@@ -369,9 +369,9 @@ impl Scene {
         }
         let other = self.book.terms.borrow_mut().leads(key, epoch, node);
         if let Some(other) = other {
-            let words = self.words(key);
+            let describe = self.describe(key);
             let what =
-                format!("{words} has two leaders in term {epoch}: nodes {} and {}", other + 1, node + 1);
+                format!("{describe} has two leaders in term {epoch}: nodes {} and {}", other + 1, node + 1);
             self.report(Promise::OneLeader, what);
         }
     }

@@ -146,7 +146,7 @@ impl Architect {
     /// None when a promise is broken.
     async fn reshape(&mut self) -> Option<()> {
         for change in self.scene.plan.changes.clone() {
-            self.scene.say(|| format!("CHANGE: {change:?}"));
+            self.scene.log(|| format!("CHANGE: {change:?}"));
             self.scene.count(&format!("change: {change:?}"), 1);
             self.make(change).await?;
             self.linger().await;
@@ -176,7 +176,7 @@ impl Architect {
             }
             Change::Remove => self.remove(at).await,
             Change::Die => {
-                scene.say(|| format!("node {} dies", at + 1));
+                scene.log(|| format!("node {} dies", at + 1));
                 scene.sites[at].set_used(false);
                 scene.sites[at].cut_power(Duration::ZERO);
                 self.until_replicated(Some(node(at))).await?;
@@ -204,7 +204,7 @@ impl Architect {
             self.scene.replicated_since.set(None);
         }
         self.order(Order::Remove(node(at), true)).await?;
-        self.until(&OrderRequest { order: Order::Look }, |said| said.progress.leaving.is_empty()).await?;
+        self.until(&OrderRequest { order: Order::Look }, |reply| reply.progress.leaving.is_empty()).await?;
         // One that was dead comes back with all that it had.
         site.set_used(true);
         self.expect("a node does not hear that it was removed", || site.is_dismissed()).await?;
@@ -214,10 +214,12 @@ impl Architect {
     }
 
     async fn move_about(&mut self, replicas: usize) -> Option<()> {
-        let told = self
-            .until(&MetadataRequest { topics: vec![TOPIC.to_owned()] }, |told| !told.topics.is_empty())
+        let metadata = self
+            .until(&MetadataRequest { topics: vec![TOPIC.to_owned()] }, |metadata| {
+                !metadata.topics.is_empty()
+            })
             .await?;
-        let raft_group = self.chance.pick(&told.topics[0].partitions)?.group;
+        let raft_group = self.chance.pick(&metadata.topics[0].partitions)?.group;
         for turn in 0..self.chance.between(1, 3) {
             let (mut to, turns_back) = (Vec::new(), turn > 0 && self.chance.one_in(1, 2));
             while to.len() < replicas && !turns_back {
@@ -236,7 +238,7 @@ impl Architect {
     async fn settle(&mut self) -> Option<()> {
         self.order(Order::Replicate(TOPIC.to_owned(), -1)).await?;
         self.until_replicated(None).await?;
-        self.until(&OrderRequest { order: Order::Look }, |said| is_still(&said.progress)).await.map(drop)
+        self.until(&OrderRequest { order: Order::Look }, |reply| is_still(&reply.progress)).await.map(drop)
     }
 
     async fn until_replicated(&mut self, without: Option<NodeId>) -> Option<()> {
@@ -244,15 +246,15 @@ impl Architect {
             places.len() == REPLICAS && places.iter().all(|(node, _)| Some(*node) != without)
         };
         let requested = ReplicasRequest { topic: TOPIC.to_owned() };
-        self.until(&requested, |said| {
-            said.partitions.iter().all(|one| one.before.is_empty() && is_whole(&one.wanted))
+        self.until(&requested, |reply| {
+            reply.partitions.iter().all(|one| one.before.is_empty() && is_whole(&one.wanted))
         })
         .await
         .map(drop)
     }
 
     async fn order(&mut self, order: Order) -> Option<()> {
-        self.scene.say(|| format!("ORDER: {order:?}"));
+        self.scene.log(|| format!("ORDER: {order:?}"));
         self.until(&OrderRequest { order }, |_| true).await.map(drop)
     }
 

@@ -4,7 +4,7 @@
 use super::plan::ClusterPlan;
 use super::run::{ClusterVerdict, run};
 use crate::oracle::Promise;
-use crate::report::Story;
+use crate::report::EventLog;
 
 /// Tries at most.
 const TRIES_MAX: usize = 60;
@@ -22,7 +22,7 @@ impl Shrinking {
             return false;
         }
         self.tries += 1;
-        let verdict = run(&plan, Story::silent());
+        let verdict = run(&plan, EventLog::silent());
         let same = verdict.violation.is_some_and(|violation| violation.promise == self.promise);
         if same {
             self.best = plan;
@@ -70,5 +70,5 @@ pub fn shrink(plan: &ClusterPlan, promise: Promise) -> (ClusterVerdict, usize) {
     let best = shrinking.best.clone();
     shrinking.fails(ClusterPlan { has_operator: false, ..best });
     shrinking.fewer_troubles();
-    (run(&shrinking.best, Story::kept()), shrinking.tries + 1)
+    (run(&shrinking.best, EventLog::kept()), shrinking.tries + 1)
 }

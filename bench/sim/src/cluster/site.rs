@@ -322,7 +322,7 @@ impl Site {
             self.set_silent(true);
             let node = self.number + 1;
             if let Some(error) = running.seen.failed.get() {
-                scene.say(|| format!("node {node} gives up: {:?} {error}", error.code));
+                scene.log(|| format!("node {node} gives up: {:?} {error}", error.code));
                 if !self.excused.get() && !self.is_dismissed() {
                     scene.report(
                         Promise::NodeServes,
@@ -334,7 +334,7 @@ impl Site {
             while self.backend.now().0 < self.down_until.get() || !self.is_used() {
                 self.backend.sleep(Duration::from_millis(10)).await;
             }
-            scene.say(|| format!("node {node} is started again"));
+            scene.log(|| format!("node {node} is started again"));
             *self.running.borrow_mut() = start(&self.machine, &self.config);
             self.set_silent(false);
             self.began_at.set(self.backend.now().0);

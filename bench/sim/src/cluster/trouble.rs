@@ -144,7 +144,7 @@ impl Trouble {
             }
         };
         let other = (at + self.other) % scene.plan.nodes;
-        scene.say(|| format!("TROUBLE: {}", Told(&self, at, other)));
+        scene.log(|| format!("TROUBLE: {}", FaultDescription(&self, at, other)));
         scene.count(&format!("trouble: {:?}", self.kind), 1);
         let (site, lasts) = (scene.sites[at].clone(), self.lasts);
         match self.kind {
@@ -290,11 +290,11 @@ impl Trouble {
 }
 
 /// A trouble with the nodes that it meets, counted from 0.
-struct Told<'a>(&'a Trouble, usize, usize);
+struct FaultDescription<'a>(&'a Trouble, usize, usize);
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for FaultDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Told(trouble, at, other) = self;
+        let FaultDescription(trouble, at, other) = self;
         let (at, other, lasts) = (at + 1, other + 1, trouble.lasts);
         let aim = || format!("{} changes of {} later", trouble.aim.changes, trouble.aim.path);
         match trouble.kind {

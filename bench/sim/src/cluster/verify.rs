@@ -103,7 +103,7 @@ async fn look(scene: &Rc<Scene>) -> Lacking {
         keys.into_iter().filter(|key| lacking.without.get(key).copied().unwrap_or(0) < lacking.spare);
     lacking
         .left
-        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", scene.words(key))));
+        .extend(too_many.map(|key| format!("{} has more than {REPLICAS} replicas", scene.describe(key))));
     lacking
 }
 
@@ -131,13 +131,13 @@ async fn look_at(scene: &Rc<Scene>, site: &Site, lacking: &mut Lacking) {
             }
         }
         if found.is_none_or(|found| found.high_watermark.0 < end) {
-            let words = scene.words(key);
+            let words = scene.describe(key);
             let found = found.map(|found| found.high_watermark.0);
             lacking.behind.push(format!("node {node} has {words} to {found:?} of {end}"));
         }
         let start = scene.start_of(key);
         if found.is_some_and(|found| found.log_start.0 < start) {
-            lacking.behind.push(format!("node {node} still has {} from before {start}", scene.words(key)));
+            lacking.behind.push(format!("node {node} still has {} from before {start}", scene.describe(key)));
         }
     }
     for shard in &shards {
@@ -174,10 +174,12 @@ pub(super) async fn topics(scene: &Rc<Scene>, node: usize) -> Result<BTreeMap<St
     let mut guide = Guide::new(scene, "lister", scene.key(0));
     guide.connect_to(node);
     let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-    let told: Option<MetadataResponse> = guide.request(Api::Metadata, &request).await;
-    let told = told.ok_or("does not answer")?;
-    let named =
-        told.topics.into_iter().filter_map(|topic| Some((topic.name?.to_string(), TopicId(topic.topic_id))));
+    let response: Option<MetadataResponse> = guide.request(Api::Metadata, &request).await;
+    let response = response.ok_or("does not answer")?;
+    let named = response
+        .topics
+        .into_iter()
+        .filter_map(|topic| Some((topic.name?.to_string(), TopicId(topic.topic_id))));
     let known: BTreeMap<String, TopicId> = named.collect();
     let wanted: Vec<String> = scene.book.oracle.borrow().topics.live().map(|run| run.name.clone()).collect();
     let count = known.keys().filter(|name| !queue::TOPICS.contains(&name.as_str())).count();
@@ -206,7 +208,7 @@ pub(super) async fn all_is_there(scene: &Rc<Scene>) {
         guide.connect_to(scene.leader());
         while !read_whole(scene, &mut guide).await && !scene.book.is_broken() {
             if scene.backend.now() >= until {
-                let words = scene.words(key);
+                let words = scene.describe(key);
                 scene.report(Promise::Heals, format!("{words} cannot be read after all troubles"));
                 return;
             }

@@ -69,7 +69,7 @@ impl Fetcher {
                 sim.stats.count("fetches", 1);
                 sim.stats.count("records fetched", reading.records.len() as u64);
                 sim.oracle.fetched(place.key, offset, reply.high_watermark.0, &reading, now);
-                sim.story.say(now, || {
+                sim.event_log.log(now, || {
                     format!("{} {offset} is fetched: {} records", place.key, reading.records.len())
                 });
                 Some(reading)

@@ -113,7 +113,7 @@ impl Operator {
         };
         self.doom();
         let response = self.rpc.request(ShardId(0), &request).await;
-        self.say(|| format!("topic {name} is asked for with {wish:?}: {response:?}"));
+        self.log(|| format!("topic {name} is asked for with {wish:?}: {response:?}"));
         match response {
             Response::Ok(_) => self.shared.count("topics made", 1),
             Response::Refused(error) if is_certain(&error) => {
@@ -156,7 +156,7 @@ impl Operator {
         self.shared.lock().oracle.topics.delete_requested(key);
         self.doom();
         let response = self.rpc.request(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
-        self.say(|| format!("topic {name} is deleted: {response:?}"));
+        self.log(|| format!("topic {name} is deleted: {response:?}"));
         let now = self.backend.now().0;
         match response {
             Response::Ok(_) => {
@@ -192,7 +192,7 @@ impl Operator {
         }
         let request = AlterTopicRequest { name: place.topic.clone(), settings: pairs(&[change]) };
         let response = self.rpc.request(ShardId(0), &request).await;
-        self.say(|| format!("topic {} gets {change:?}: {response:?}", place.topic));
+        self.log(|| format!("topic {} gets {change:?}: {response:?}", place.topic));
         if response.ok().is_some() {
             self.shared.count("topics altered", 1);
         }
@@ -210,7 +210,7 @@ impl Operator {
         let request = TrimRequest { group: place.raft_group, before_offset: Offset(to) };
         self.doom();
         let response = self.rpc.request(place.shard, &request).await;
-        self.say(|| format!("{} is trimmed to {to}: {response:?}", place.key));
+        self.log(|| format!("{} is trimmed to {to}: {response:?}", place.key));
         if let Response::Ok(reply) = response {
             self.shared.count("trims", 1);
             if reply.log_start.0 < to {
@@ -253,7 +253,7 @@ impl Operator {
         verify::partition(&mut self.rpc, &self.backend, &self.shared, &place, false).await;
     }
 
-    fn say(&self, what: impl FnOnce() -> String) {
-        self.shared.say(self.backend.now().0, what);
+    fn log(&self, what: impl FnOnce() -> String) {
+        self.shared.log(self.backend.now().0, what);
     }
 }

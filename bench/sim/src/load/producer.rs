@@ -100,7 +100,7 @@ impl ProducerAtWork {
             }
             self.take_fates();
             let wait = self.chance.skewed(1, 40);
-            self.driver.news(Duration::from_millis(wait)).await;
+            self.driver.wait_for_change(Duration::from_millis(wait)).await;
             self.take_fates();
         }
     }
@@ -114,7 +114,7 @@ impl ProducerAtWork {
             if flushed || self.shared.is_over() || self.backend.now() >= until {
                 return usize::from(!flushed);
             }
-            self.driver.news(Duration::from_millis(200)).await;
+            self.driver.wait_for_change(Duration::from_millis(200)).await;
         }
     }
 
@@ -144,7 +144,7 @@ impl ProducerAtWork {
             }
         }
         let now = self.backend.now().0;
-        self.shared.say(now, || format!("{:?} sends up to {count} records to {topic}", self.own.client));
+        self.shared.log(now, || format!("{:?} sends up to {count} records to {topic}", self.own.client));
     }
 
     fn record_bytes(&mut self) -> usize {
@@ -224,8 +224,8 @@ impl Producer {
                 sim.stats.count("records acked", 1);
                 let offset = place.offset.map(|offset| offset.0);
                 sim.oracle.acked(id, &place.topic, place.partition.0, offset, now);
-                sim.story
-                    .say(now, || format!("{id} is acked at {} {} {offset:?}", place.topic, place.partition));
+                sim.event_log
+                    .log(now, || format!("{id} is acked at {} {} {offset:?}", place.topic, place.partition));
             }
             Err(error) => {
                 sim.stats.count(&format!("records failed: {:?}", error.code), 1);
@@ -233,7 +233,7 @@ impl Producer {
                     sim.oracle.producer_forgotten(id, &error.message);
                 }
                 sim.oracle.failed(id, now);
-                sim.story.say(now, || format!("{id} failed: {:?} {error}", error.code));
+                sim.event_log.log(now, || format!("{id} failed: {:?} {error}", error.code));
             }
         }
     }

@@ -121,7 +121,7 @@ impl SubscriberAtWork {
             self.take_commit();
             self.watch_topics();
             let wait = self.chance.skewed(1, 60);
-            self.driver.news(Duration::from_millis(wait)).await;
+            self.driver.wait_for_change(Duration::from_millis(wait)).await;
         }
     }
 
@@ -129,7 +129,7 @@ impl SubscriberAtWork {
     pub(crate) async fn finish(&mut self, within: Duration) {
         let until = self.backend.now().plus(within);
         while self.state().commit.is_some() && self.backend.now() < until && !self.shared.is_over() {
-            self.driver.news(Duration::from_millis(200)).await;
+            self.driver.wait_for_change(Duration::from_millis(200)).await;
             self.take_commit();
         }
     }
@@ -153,7 +153,7 @@ impl SubscriberAtWork {
             }
             self.take_commit();
             self.watch_topics();
-            self.driver.news(Duration::from_millis(200)).await;
+            self.driver.wait_for_change(Duration::from_millis(200)).await;
             let now_behind = self.behind();
             if now_behind != behind {
                 (until, behind) = (self.backend.now().plus(within), now_behind);
@@ -237,7 +237,7 @@ impl SubscriberAtWork {
         let mut sim = self.shared.lock();
         sim.stats.count("records delivered", 1);
         sim.oracle.delivered(reader, (&record.topic, record.partition.0), record.offset.0, id, now);
-        sim.story.say(now, || {
+        sim.event_log.log(now, || {
             let who = self.own.name.as_deref().unwrap_or("wanderer");
             format!("{who} reads {} {} {}: {id:?}", record.topic, record.partition, record.offset)
         });

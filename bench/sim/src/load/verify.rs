@@ -94,7 +94,7 @@ pub(super) async fn partition(
         match read_whole(rpc, backend, shared, place, known).await {
             Ok(Some(whole)) => {
                 shared.count("partitions verified", 1);
-                shared.say(backend.now().0, || {
+                shared.log(backend.now().0, || {
                     let (start, end) = (whole.log_start, whole.high_watermark);
                     format!("{} has {start} to {end}: {:?}", place.key, whole.health)
                 });

@@ -5,7 +5,7 @@ use crate::cluster;
 use crate::cluster::plan::{ClusterPlan, ClusterScenario, OUTAGE_MAX};
 use crate::oracle::Violation;
 use crate::plan::Plan;
-use crate::report::Story;
+use crate::report::EventLog;
 use crate::run::run;
 use crate::scenario::Scenario;
 
@@ -38,10 +38,10 @@ impl Hunt {
     ///
     /// # Errors
     /// A scenario that there is none of.
-    pub fn go(&self, mut tell: impl FnMut(u64, Option<Found>) -> bool) -> Result<(), String> {
+    pub fn go(&self, mut report: impl FnMut(u64, Option<Found>) -> bool) -> Result<(), String> {
         for seed in self.seeds.0..=self.seeds.1 {
             let found = self.one(seed)?;
-            if !tell(seed, found) {
+            if !report(seed, found) {
                 break;
             }
         }
@@ -62,7 +62,7 @@ impl Hunt {
             Some(name) => name.parse()?,
             None => Scenario::drawn(seed),
         };
-        let verdict = run(&Plan::of(seed, scenario, self.steps), Story::silent());
+        let verdict = run(&Plan::of(seed, scenario, self.steps), EventLog::silent());
         Ok(verdict.violation.map(|violation| Found::new(scenario.name, violation)))
     }
 
@@ -71,7 +71,7 @@ impl Hunt {
             Some(name) => name.parse()?,
             None => ClusterScenario::drawn(seed),
         };
-        let verdict = cluster::run::run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), Story::silent());
+        let verdict = cluster::run::run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), EventLog::silent());
         Ok(verdict.violation.map(|violation| Found::new(scenario.name, violation)))
     }
 }

@@ -1,11 +1,11 @@
 //! What a run tells: counts, stories, and the smallest failing case. Decides nothing about right and wrong.
 
+mod event_log;
+mod log_counter;
 mod shrink;
 mod stats;
-mod story;
-mod ways;
 
+pub use event_log::EventLog;
+pub(crate) use log_counter::counted;
 pub use shrink::{Shrunk, shrink};
 pub use stats::Stats;
-pub use story::Story;
-pub(crate) use ways::counted;

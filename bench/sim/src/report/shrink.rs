@@ -3,7 +3,7 @@
 
 use crate::oracle::Promise;
 use crate::plan::{Client, Plan};
-use crate::report::Story;
+use crate::report::EventLog;
 use crate::run::{Verdict, run};
 
 /// Tries at most; each takes as long as the seed.
@@ -31,7 +31,7 @@ impl Shrinking {
             return false;
         }
         self.tries += 1;
-        let verdict = run(&plan, Story::silent());
+        let verdict = run(&plan, EventLog::silent());
         let same = verdict.violation.is_some_and(|violation| violation.promise == self.promise);
         if same {
             self.best = plan;
@@ -78,5 +78,5 @@ pub fn shrink(plan: &Plan, promise: Promise) -> Shrunk {
     shrinking.fewer_clients();
     shrinking.fewer_faults();
     shrinking.fewer_steps();
-    Shrunk { verdict: run(&shrinking.best, Story::kept()), tries: shrinking.tries + 1 }
+    Shrunk { verdict: run(&shrinking.best, EventLog::kept()), tries: shrinking.tries + 1 }
 }

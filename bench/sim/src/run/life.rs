@@ -126,13 +126,13 @@ pub(super) fn live(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, 
     let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
     let (mine, seen_by, crew, bytes_read) = (shared.clone(), seen.clone(), crew.clone(), world.bytes_read());
-    let (told, lived) = (handle.clone(), life.clone());
+    let (stop_handle, lived) = (handle.clone(), life.clone());
     all.push(Box::new(move |backend| {
         Box::pin(async move {
             let life = lived;
             let at_peace = Rc::new(Cell::new(life.last));
             if life.under_load {
-                drop(backend.spawn(end_under_load(backend.clone(), mine.clone(), told)));
+                drop(backend.spawn(end_under_load(backend.clone(), mine.clone(), stop_handle)));
             }
             let conductor = Conductor { shared: mine, seen: seen_by, crew, life, bytes_read, at_peace };
             conductor.conduct(&backend).await;
@@ -266,11 +266,11 @@ impl Conductor {
     }
 
     async fn verify(&self, backend: &MemBackend, settled: bool) {
-        self.shared.say(backend.now().0, || "everything is being verified".to_string());
+        self.shared.log(backend.now().0, || "everything is being verified".to_string());
         let verified = verify::everything(backend, &self.shared, settled).await;
         if let Err(verify::Unverified { why, is_corrupt }) = verified {
             self.shared.count("verifications without an answer", 1);
-            self.shared.say(backend.now().0, || format!("the verification got no answer: {why}"));
+            self.shared.log(backend.now().0, || format!("the verification got no answer: {why}"));
             // What a disk lies about may fail now and then; what has only rotted is served, or called damaged.
             let plan = self.shared.lock().plan.clone();
             let is_excused = plan.has(Fault::LyingDisk) || is_corrupt && plan.has_corruption();
@@ -302,7 +302,7 @@ async fn half_time(backend: &MemBackend, shared: &Shared) {
 /// Tells the node to end in the middle of everything. The clients go on until it is gone.
 async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>) {
     half_time(&backend, &shared).await;
-    shared.say(backend.now().0, || "the node is told to end".to_string());
+    shared.log(backend.now().0, || "the node is told to end".to_string());
     shared.count("nodes that were told to end under load", 1);
     handle.stop();
     backend.sleep(ENDS_WITHIN).await;
@@ -312,7 +312,7 @@ async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>
 /// Ends all faults in the middle of a life.
 async fn end_faults(backend: MemBackend, shared: Shared, at_peace: Rc<Cell<bool>>) {
     half_time(&backend, &shared).await;
-    shared.say(backend.now().0, || "all faults end".to_string());
+    shared.log(backend.now().0, || "all faults end".to_string());
     shared.count("lives whose faults ended in the middle", 1);
     backend.world().set_faults(Faults::default());
     at_peace.set(true);
@@ -338,8 +338,8 @@ thread_local! {
 /// Keeps what a panic says instead of printing it: a panic of the simulated process is a finding like any other.
 pub fn quiet_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        let said = panic.to_string();
-        PANIC.with(|kept| kept.borrow_mut().get_or_insert(said).truncate(2_000));
+        let message = panic.to_string();
+        PANIC.with(|kept| kept.borrow_mut().get_or_insert(message).truncate(2_000));
     }));
 }
 

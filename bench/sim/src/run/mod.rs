@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::load::{Crew, Leave};
 use crate::oracle::{Promise, Violation};
 use crate::plan::Plan;
-use crate::report::{Stats, Story, counted};
+use crate::report::{EventLog, Stats, counted};
 use crate::scenario::Fault;
 use crate::sim::Shared;
 use flumen_io::mem::{Aim, MemMachine, MemWorld};
@@ -45,7 +45,7 @@ pub struct Verdict {
     /// Simulated events.
     pub events: u64,
     /// The last things that happened, when the story was kept.
-    pub story: Vec<String>,
+    pub event_log: Vec<String>,
 }
 
 /// A seed under way.
@@ -63,8 +63,8 @@ struct Course {
 }
 
 /// Lives through a plan.
-pub fn run(plan: &Plan, story: Story) -> Verdict {
-    let shared = Shared::new(plan.clone(), story);
+pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
+    let shared = Shared::new(plan.clone(), event_log);
     let mut course = Course {
         plan: plan.clone(),
         world: MemWorld::new(),
@@ -76,12 +76,12 @@ pub fn run(plan: &Plan, story: Story) -> Verdict {
         served: false,
         refused: false,
     };
-    let (listens, aloud) = {
-        let story = &shared.lock().story;
-        (story.listens(), story.is_aloud())
+    let (is_enabled, verbose) = {
+        let event_log = &shared.lock().event_log;
+        (event_log.is_enabled(), event_log.is_verbose())
     };
-    course.world.set_story(listens);
-    let (lived, ways) = counted(aloud, || catch_unwind(AssertUnwindSafe(|| course.live())));
+    course.world.set_event_log(is_enabled);
+    let (lived, ways) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| course.live())));
     if lived.is_err() {
         shared.report(Promise::NoPanic, take_panic());
     }
@@ -148,7 +148,7 @@ impl Course {
     fn one_life(&mut self, life: Life) -> End {
         let faults = if life.last { None } else { Some(faults::of(&self.plan, &mut self.chance)) };
         self.world.set_faults(faults.unwrap_or_default());
-        self.shared.say(0, || format!("life {} begins: {life:?}", life.number));
+        self.shared.log(0, || format!("life {} begins: {life:?}", life.number));
         let mut end = life::live(&self.plan, &life, &self.world, &self.shared, &self.crew);
         if let Some(report) = self.world.last_run() {
             self.events += report.events;
@@ -254,7 +254,7 @@ impl Course {
         let mask = 1 << self.chance.below(8);
         if self.world.corrupt(path, position, mask).is_ok() {
             self.shared.count("fault: rot between lives", 1);
-            self.shared.say(0, || format!("a byte of {} rots at {position}", path.display()));
+            self.shared.log(0, || format!("a byte of {} rots at {position}", path.display()));
             if path.extension().is_some_and(|kind| kind == "log") && self.chance.one_in(1, 2) {
                 self.corrupt_index_entry(&path.with_extension("idx"), position);
             }
@@ -267,7 +267,7 @@ impl Course {
         let place = entry + self.chance.below(64);
         if self.world.corrupt(index, place, 1).is_ok() {
             self.shared.count("fault: rot of a chunk and its proof", 1);
-            self.shared.say(0, || format!("a byte of {} rots at {place}", index.display()));
+            self.shared.log(0, || format!("a byte of {} rots at {place}", index.display()));
         }
     }
 
@@ -281,21 +281,21 @@ impl Course {
         sim.stats.count("events", self.events);
         let sent = sim.oracle.ledger.count() as u64;
         self.trace = (self.trace ^ sent).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut story = self.world.take_story();
-        if !story.is_empty() {
-            let from = story.len().saturating_sub(40);
-            story = story.split_off(from);
-            story.insert(0, "the machine, last events:".to_string());
+        let mut event_log = self.world.take_event_log();
+        if !event_log.is_empty() {
+            let from = event_log.len().saturating_sub(40);
+            event_log = event_log.split_off(from);
+            event_log.insert(0, "the machine, last events:".to_string());
         }
-        story.push("the clients, last events:".to_string());
-        story.extend(sim.story.lines());
+        event_log.push("the clients, last events:".to_string());
+        event_log.extend(sim.event_log.lines());
         let verdict = Verdict {
             plan: self.plan.clone(),
             violation: sim.oracle.violation().cloned(),
             stats: sim.stats.clone(),
             trace: self.trace,
             events: self.events,
-            story,
+            event_log,
         };
         drop(sim);
         self.world.scrap();

@@ -121,7 +121,7 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Waits until something has happened to the engine, or a time is over.
-    pub async fn news(&self, within: Duration) {
+    pub async fn wait_for_change(&self, within: Duration) {
         let _ = timeout(&self.backend, within, self.changed.notified()).await;
     }
 

@@ -46,7 +46,7 @@ impl CoreFile {
         // On a helper, since a descriptor that arrives when nobody waits any more is closed there.
         let opened = core.helper.call(move || {
             let file = filesystem::open_direct(&path, access)?;
-            let is_sure = !access.durable || filesystem::heeds_dsync(file.as_raw_fd());
+            let is_sure = !access.durable || filesystem::honors_dsync(file.as_raw_fd());
             io::Result::Ok((file, if is_sure { dsync } else { DsyncMethod::WriteFlush }))
         });
         let (file, dsync) = opened.await?;

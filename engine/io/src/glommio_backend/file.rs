@@ -7,7 +7,7 @@ use super::io_error;
 use crate::check;
 use crate::real::blocking as calls;
 use crate::real::cores::DsyncMethod;
-use crate::real::filesystem::{self, Lack};
+use crate::real::filesystem::{self, MissingFeature};
 use crate::real::pool::Pool;
 use crate::traits::{Access, Buf, Durability, File};
 use bytes::Bytes;
@@ -145,7 +145,7 @@ async fn open_direct(path: &Path, access: Access, flags: libc::c_int) -> io::Res
     // The file was made before direct I/O was refused.
     options.create(access.create || access.create_new).create_new(false);
     let file = options.buffered_open(path).await.map_err(io_error)?;
-    filesystem::tell(file.as_raw_fd(), Lack::DirectIo);
+    filesystem::warn_once(file.as_raw_fd(), MissingFeature::DirectIo);
     Ok(Opened::Buffered(file))
 }
 

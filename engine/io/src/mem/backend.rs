@@ -135,7 +135,7 @@ impl MemBackend {
             }
             let wait = backend.disk_op(Target::Path(&target), NAME_NANOS, 0, move |disk| effect(disk, &path));
             let result = wait.await;
-            backend.0.world.0.fate.tell(|| {
+            backend.0.world.0.fate.log_event(|| {
                 let failed = result.as_ref().err().map(|e| format!(": {e}")).unwrap_or_default();
                 format!("{what} {}{failed}", target.display())
             });
@@ -308,7 +308,7 @@ impl IoBackend for MemBackend {
         async move {
             backend.0.process.trace.event(What::Connect, u64::from(address.port()), 0);
             let end = backend.reach(address).await;
-            backend.0.process.fate.tell(|| match &end {
+            backend.0.process.fate.log_event(|| match &end {
                 Ok(end) => format!("connect to {address}: connection {}", end.luck().id),
                 Err(e) => format!("connect to {address}: {e}"),
             });

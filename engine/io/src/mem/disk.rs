@@ -233,8 +233,8 @@ impl Disk {
     }
 
     /// Writes a line of the story about a file, if anybody wants one.
-    fn tell(&self, inode: Inode, what: impl FnOnce() -> String) {
-        self.fate.tell(|| {
+    fn log_event(&self, inode: Inode, what: impl FnOnce() -> String) {
+        self.fate.log_event(|| {
             let path = self.tree.path_of(inode);
             let name = path.map_or_else(|| format!("(file {inode})"), |path| path.display().to_string());
             format!("{name}: {}", what())
@@ -262,7 +262,7 @@ impl Disk {
         owner: ProcessId,
     ) -> WriteId {
         let id = WriteId(self.next_seq());
-        self.tell(inode, || {
+        self.log_event(inode, || {
             let kind = if durable { "durable" } else { "volatile" };
             format!("write {} at {position}, {kind}: begins as {}", bytes.len(), id.0)
         });
@@ -275,7 +275,7 @@ impl Disk {
         let write = self.in_flight.remove(&id).expect("finished once");
         let inode = write.inode;
         let (result, bytes) = self.carry_out(write);
-        self.tell(inode, || match &result {
+        self.log_event(inode, || match &result {
             Ok(()) => format!("write {} is done", id.0),
             Err(e) => format!("write {} failed: {e}", id.0),
         });
@@ -346,14 +346,14 @@ impl Disk {
         }
         let bytes = self.content(inode).read(position, len);
         self.bytes_read += bytes.len() as u64;
-        self.tell(inode, || format!("read {} at {position}", bytes.len()));
+        self.log_event(inode, || format!("read {} at {position}", bytes.len()));
         Ok(bytes)
     }
 
     pub(super) fn begin_flush(&mut self, inode: Inode, owner: ProcessId) -> Flush {
         let seq = self.next_seq();
         self.flushing.insert(seq, (owner, inode));
-        self.tell(inode, || format!("flush begins as {seq}"));
+        self.log_event(inode, || format!("flush begins as {seq}"));
         let content = self.content(inode);
         content.begin_flush();
         Flush { inode, seq, size: content.size() }
@@ -365,7 +365,7 @@ impl Disk {
             || self.flush_fails(Fault::FlushError, Target::File(flush.inode));
         self.content(flush.inode).end_flush(flush.seq, flush.size, !failed);
         let end = if failed { "failed" } else { "is done" };
-        self.tell(flush.inode, || format!("flush {} {end}", flush.seq));
+        self.log_event(flush.inode, || format!("flush {} {end}", flush.seq));
         if failed { Err(eio()) } else { Ok(()) }
     }
 
@@ -385,14 +385,14 @@ impl Disk {
     pub(super) fn allocate(&mut self, inode: Inode, position: u64, len: u64) -> io::Result<()> {
         let missing = self.content(inode).missing_bytes(position, len);
         self.check_space(missing)?;
-        self.tell(inode, || format!("reserve {len} at {position}"));
+        self.log_event(inode, || format!("reserve {len} at {position}"));
         self.content(inode).allocate(position, len);
         Ok(())
     }
 
     pub(super) fn truncate(&mut self, inode: Inode, len: u64) {
         let seq = self.next_seq();
-        self.tell(inode, || format!("cut to {len}"));
+        self.log_event(inode, || format!("cut to {len}"));
         self.content(inode).truncate(len, seq);
     }
 
@@ -431,7 +431,7 @@ impl Disk {
         let shaped = self.fate.faults().disk.shaped_crashes;
         let shape = if shaped { Shape::draw(rng, self.seq) } else { Shape::EachSector };
         self.fate.count(Fault::Crash, 1);
-        self.fate.tell(|| format!("CRASH of the machine: keeps {shape:?} of what was not durable"));
+        self.fate.log_event(|| format!("CRASH of the machine: keeps {shape:?} of what was not durable"));
         let lost = self.tree.crash(rng);
         self.fate.count(Fault::CrashLostName, lost);
         for content in self.files.values_mut() {

@@ -1,9 +1,9 @@
 //! Chance and its book: draws the faults of a simulated machine from the seed, each kind in a stream of its own,
 //! counts what it let happen and keeps the story. Does no harm itself: disk, network, clocks and cores do.
 
+use super::event_log::EventLog;
 use super::faults::{Chance, Corruption, Faults, Pace};
 use super::rng::Rng;
-use super::story::Story;
 use super::trace::{Trace, What};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ pub(super) struct Fate {
     now: Rc<Cell<u64>>,
     /// Since when faults come with time: the beginning of the run or of these faults.
     since: Cell<u64>,
-    pub(super) story: Rc<Story>,
+    pub(super) event_log: Rc<EventLog>,
     /// Whose task runs: the process and the core; `None` is the machine itself.
     acting: RefCell<Option<(Rc<str>, usize)>>,
     /// Which machine it is, in trace and story; 0 and no name when there is only one.
@@ -146,7 +146,7 @@ impl std::fmt::Debug for Fate {
 
 impl Fate {
     /// The fate of a machine that shares time and story with others.
-    pub(super) fn of_machine(machine: (u64, String), now: Rc<Cell<u64>>, story: Rc<Story>) -> Fate {
+    pub(super) fn of_machine(machine: (u64, String), now: Rc<Cell<u64>>, event_log: Rc<EventLog>) -> Fate {
         let lots = NAMES.iter().map(|_| Lot { rng: Rng::new(0, 0), fired: 0, due: None }).collect();
         let fate = Fate {
             faults: RefCell::default(),
@@ -156,7 +156,7 @@ impl Fate {
             trace: RefCell::default(),
             now,
             since: Cell::new(0),
-            story,
+            event_log,
             acting: RefCell::new(None),
             machine,
         };
@@ -269,7 +269,7 @@ impl Fate {
     pub(super) fn happened<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
         self.lots.borrow_mut()[fault as usize].fired += 1;
         self.trace.borrow().event(What::Fault, self.machine.0 << 32 | fault as u64, detail);
-        self.tell(|| format!("FAULT {}: {}", fault.name(), what()));
+        self.log_event(|| format!("FAULT {}: {}", fault.name(), what()));
     }
 
     /// Counts what is no fault that was drawn, but what a power loss or a kill may do anyway.
@@ -278,9 +278,9 @@ impl Fate {
     }
 
     /// Writes a line of the story, if anybody wants one.
-    pub(super) fn tell<T: Display>(&self, what: impl FnOnce() -> T) {
-        if self.story.is_on() {
-            self.story.add(self.now.get(), self.who(), what());
+    pub(super) fn log_event<T: Display>(&self, what: impl FnOnce() -> T) {
+        if self.event_log.is_on() {
+            self.event_log.add(self.now.get(), self.actor(), what());
         }
     }
 
@@ -293,7 +293,7 @@ impl Fate {
         &self.machine.1
     }
 
-    fn who(&self) -> String {
+    fn actor(&self) -> String {
         match &*self.acting.borrow() {
             Some((process, core)) => core_name(process, *core),
             None if self.machine.1.is_empty() => "machine".to_owned(),

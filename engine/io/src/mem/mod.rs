@@ -16,6 +16,7 @@ mod content_tests;
 mod descriptors;
 mod disk;
 mod disk_faults;
+mod event_log;
 mod exec;
 mod fate;
 #[cfg(test)]
@@ -28,7 +29,6 @@ mod net;
 mod pipe;
 mod process;
 mod rng;
-mod story;
 mod stream;
 #[cfg(test)]
 mod tests;

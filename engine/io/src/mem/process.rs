@@ -220,13 +220,13 @@ impl Process {
 
     /// Its tasks stand still; what they asked the machine for goes on, and so does time.
     pub(super) fn pause(&self) {
-        self.tell("is paused");
+        self.log_event("is paused");
         self.trace.event(What::Process, self.id, PAUSED);
         self.paused.borrow_mut().get_or_insert_default();
     }
 
     pub(super) fn resume(&self) {
-        self.tell("goes on");
+        self.log_event("goes on");
         self.trace.event(What::Process, self.id, RESUMED);
         let aside = self.paused.borrow_mut().take();
         self.exec.make_ready(aside.unwrap_or_default());
@@ -255,8 +255,8 @@ impl Process {
     }
 
     /// Writes a line of the story about it, if anybody wants one.
-    pub(super) fn tell(&self, what: &str) {
-        self.fate.tell(|| format!("process {} {what}", self.name));
+    pub(super) fn log_event(&self, what: &str) {
+        self.fate.log_event(|| format!("process {} {what}", self.name));
     }
 
     /// Everything in its memory is gone at once.
@@ -266,7 +266,7 @@ impl Process {
         }
         self.exit.set(Some(exit));
         self.trace.event(What::Process, self.id, exit as u64);
-        self.tell(if exit == Exit::Done { "is done" } else { "is killed" });
+        self.log_event(if exit == Exit::Done { "is done" } else { "is killed" });
         self.exec.forget(self.id);
         if let Some(clean_up) = self.clean_up.take() {
             clean_up();

@@ -76,9 +76,9 @@ impl MemStream {
     }
 
     /// Writes a line of the story about this connection, if anybody wants one.
-    fn tell(&self, what: impl FnOnce() -> String) {
+    fn log_event(&self, what: impl FnOnce() -> String) {
         let (id, peer) = (self.end.luck().id, self.end.peer());
-        self.process().fate.tell(|| format!("connection {id} with {peer}: {}", what()));
+        self.process().fate.log_event(|| format!("connection {id} with {peer}: {}", what()));
     }
 
     async fn send_all(&self, slices: &[Bytes]) -> io::Result<()> {
@@ -89,7 +89,7 @@ impl MemStream {
                 let sent: Sent =
                     poll_fn(|cx| self.end.poll_send(&mut self.backend.net(), now, &rest, cx)).await?;
                 self.process().trace.bytes(What::Send, &rest[..sent.bytes]);
-                self.tell(|| format!("sends {} bytes", sent.bytes));
+                self.log_event(|| format!("sends {} bytes", sent.bytes));
                 if let Some(arrives) = sent.arrives {
                     let travel = arrives.saturating_sub(self.process().now().0);
                     self.process().act_anyway(travel, self.end.reader_wake());
@@ -112,7 +112,7 @@ impl Stream for MemStream {
             self.end.poll_receive(&mut self.backend.net(), now, &mut buf, cx)
         })
         .await;
-        self.tell(|| match &received {
+        self.log_event(|| match &received {
             Ok(0) => "reads the end".to_owned(),
             Ok(bytes) => format!("reads {bytes} bytes"),
             Err(e) => format!("reads an error: {e}"),
@@ -133,7 +133,7 @@ impl Stream for MemStream {
         let result = self.send_all(&slices).await;
         unfinished.forget();
         if let Err(e) = &result {
-            self.tell(|| format!("cannot write: {e}"));
+            self.log_event(|| format!("cannot write: {e}"));
         }
         slices.clear();
         (result, slices)

@@ -69,13 +69,13 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
 fn what_was_acked_durable_survives_a_kill_at_any_poll_and_a_power_loss() {
     for polls in 1..200 {
         let (world, acked) = (MemWorld::new(), Arc::new(AtomicU64::new(0)));
-        let told = Arc::clone(&acked);
+        let shared = Arc::clone(&acked);
         let main = move |backend: MemBackend| async move {
             let file = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
             backend.sync_dir(Path::new("/")).await.unwrap();
             for n in 0..40 {
                 write(&backend, &file, n, n as u8 + 1, Durability::Durable).await;
-                told.store(n + 1, Ordering::Relaxed);
+                shared.store(n + 1, Ordering::Relaxed);
             }
         };
         MemMachine::new(world.clone(), polls).stop_after_polls(polls).run(vec![main]).unwrap();
@@ -323,8 +323,8 @@ fn an_endless_loop_is_stopped_by_the_budget() {
 
 #[test]
 fn a_stopped_machine_drops_every_task_and_closes_its_sockets_and_locks() {
-    struct Told(Arc<AtomicU64>);
-    impl Drop for Told {
+    struct DropCounter(Arc<AtomicU64>);
+    impl Drop for DropCounter {
         fn drop(&mut self) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
@@ -334,11 +334,11 @@ fn a_stopped_machine_drops_every_task_and_closes_its_sockets_and_locks() {
     let main = move |backend: MemBackend| async move {
         let _lock = backend.lock(Path::new("/lock")).await.unwrap();
         let _listener = backend.listen(([127, 0, 0, 1], 9000).into()).await.unwrap();
-        let tasks: Vec<_> = (0..5).map(|_| (Told(Arc::clone(&count)), backend.clone())).collect();
-        for (told, task) in tasks {
+        let tasks: Vec<_> = (0..5).map(|_| (DropCounter(Arc::clone(&count)), backend.clone())).collect();
+        for (shared, task) in tasks {
             drop(backend.spawn(async move {
                 task.sleep(Duration::from_secs(3600)).await;
-                drop(told);
+                drop(shared);
             }));
         }
         pending::<()>().await;
@@ -360,10 +360,10 @@ fn time_jumps_to_the_next_timer_and_moves_on_over_runs() {
     let walls: Vec<i64> = (0..2)
         .map(|seed| {
             let wall = Arc::new(AtomicU64::new(0));
-            let told = Arc::clone(&wall);
+            let shared = Arc::clone(&wall);
             run(&world, seed, move |backend| async move {
                 backend.sleep(Duration::from_secs(100_000)).await;
-                told.store(backend.wall_ms() as u64, Ordering::Relaxed);
+                shared.store(backend.wall_ms() as u64, Ordering::Relaxed);
             });
             assert!(world.last_run().unwrap().polls < 10);
             wall.load(Ordering::Relaxed) as i64

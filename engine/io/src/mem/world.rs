@@ -129,7 +129,7 @@ impl MemWorld {
         let mut disk = Disk::new(Rng::new(seed, DISK_SALT), Rc::clone(&self.0.fate));
         disk.faults_changed();
         *self.0.disk.borrow_mut() = disk;
-        self.0.fate.tell(|| "has an empty disk");
+        self.0.fate.log_event(|| "has an empty disk");
     }
 
     /// Frees what is on the disk, for good. A killed process has dropped its tasks, but what points at each other in its
@@ -165,13 +165,13 @@ impl MemWorld {
     }
 
     /// Begins or ends to keep the story: the last 400 events as readable lines.
-    pub fn set_story(&self, on: bool) {
-        self.0.fate.story.set(on);
+    pub fn set_event_log(&self, on: bool) {
+        self.0.fate.event_log.set(on);
     }
 
     /// Takes the lines of the story.
-    pub fn take_story(&self) -> Vec<String> {
-        self.0.fate.story.take()
+    pub fn take_event_log(&self) -> Vec<String> {
+        self.0.fate.event_log.take()
     }
 
     /// Bytes that were read from the disk since the world was made.
@@ -195,14 +195,16 @@ impl MemWorld {
     pub fn hang_disk(&self, time: Duration) {
         let until = self.0.fate.now().saturating_add(time.as_nanos() as u64);
         self.0.disk.borrow_mut().hangs_until = until;
-        self.0.fate.tell(|| format!("the disk hangs for {} ms", time.as_millis()));
+        self.0.fate.log_event(|| format!("the disk hangs for {} ms", time.as_millis()));
     }
 
     /// Sets the wall clock wrong by so many milliseconds; from then on it is faster or slower by so many parts in a
     /// million. [`Faults`] has its jumps by chance.
     pub fn set_wall_clock(&self, error_ms: i64, drift_ppm: i64) {
         self.0.wall.set(self.0.fate.now(), error_ms, drift_ppm);
-        self.0.fate.tell(|| format!("the wall clock is wrong by {error_ms} ms and drifts {drift_ppm} ppm"));
+        self.0
+            .fate
+            .log_event(|| format!("the wall clock is wrong by {error_ms} ms and drifts {drift_ppm} ppm"));
     }
 
     /// Makes the next operation of this kind on a file whose path contains `pattern` fail with `EIO`. A failed

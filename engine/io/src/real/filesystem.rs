@@ -14,15 +14,15 @@ use std::sync::Mutex;
 
 const MODE: u32 = 0o640;
 /// Filesystems that make a write with `RWF_DSYNC` durable. Others may take the flag and forget it: 9p does.
-const HEED_DSYNC: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
+const HONOR_DSYNC: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
 /// Zeros that one call writes.
 const ZEROS_BYTES: usize = 1 << 20;
 
 /// What a filesystem may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lack {
+pub(crate) enum MissingFeature {
     DirectIo,
-    Reservation,
+    Fallocate,
 }
 
 /// Opens a file for direct I/O, or through the page cache where there is none: durable writes are durable there too.
@@ -37,13 +37,13 @@ pub(crate) fn open_direct(path: &Path, access: Access) -> io::Result<File> {
     // The kernel refuses a new file only after it has made it.
     options.create(access.create || access.create_new).create_new(false).custom_flags(0);
     let file = options.open(path)?;
-    tell(file.as_raw_fd(), Lack::DirectIo);
+    warn_once(file.as_raw_fd(), MissingFeature::DirectIo);
     Ok(file)
 }
 
 /// Whether a write with `RWF_DSYNC` is sure to be durable in this file; else only a flush is. The caller keeps `fd` open.
-pub(crate) fn heeds_dsync(fd: RawFd) -> bool {
-    Mount::of(fd).is_some_and(|mount| HEED_DSYNC.contains(&mount.filesystem.as_str()))
+pub(crate) fn honors_dsync(fd: RawFd) -> bool {
+    Mount::of(fd).is_some_and(|mount| HONOR_DSYNC.contains(&mount.filesystem.as_str()))
 }
 
 /// Reserves space, growing the size; what is new reads as zeros. The caller keeps `fd` open until the end, and nobody
@@ -53,7 +53,7 @@ pub(crate) fn allocate(fd: RawFd, position: u64, len: u64) -> io::Result<()> {
         Err(e) if is_unsupported(&e) => {}
         allocated => return allocated,
     }
-    tell(fd, Lack::Reservation);
+    warn_once(fd, MissingFeature::Fallocate);
     let (size, end) = (blocking::size(fd)?, position.saturating_add(len));
     if end <= size {
         return Ok(());
@@ -87,22 +87,22 @@ fn write_zeros(fd: RawFd, mut at: u64, end: u64) -> io::Result<()> {
 }
 
 /// Says once for each filesystem what it lacks. The caller keeps `fd` open.
-pub(crate) fn tell(fd: RawFd, lack: Lack) {
-    static TOLD: Mutex<BTreeSet<(String, Lack)>> = Mutex::new(BTreeSet::new());
+pub(crate) fn warn_once(fd: RawFd, missing: MissingFeature) {
+    static WARNED: Mutex<BTreeSet<(String, MissingFeature)>> = Mutex::new(BTreeSet::new());
     let mount = Mount::of(fd).unwrap_or_default();
-    let is_new = TOLD.lock().is_ok_and(|mut told| told.insert((mount.id, lack)));
+    let is_new = WARNED.lock().is_ok_and(|mut warned| warned.insert((mount.id, missing)));
     if !is_new {
         return;
     }
     let (filesystem, directory) = (mount.filesystem, mount.directory);
-    match lack {
-        Lack::DirectIo => tracing::warn!(
+    match missing {
+        MissingFeature::DirectIo => tracing::warn!(
             filesystem,
             directory,
             "this filesystem has no direct I/O: files go through the page cache, which is as safe and slower; ext4 and \
              xfs have it"
         ),
-        Lack::Reservation => tracing::warn!(
+        MissingFeature::Fallocate => tracing::warn!(
             filesystem,
             directory,
             "this filesystem cannot reserve space: zeros are written instead, which takes longer; ext4 and xfs can"
@@ -154,6 +154,6 @@ mod tests {
     fn a_file_knows_its_filesystem() {
         let file = File::open("/proc/self/status").unwrap();
         assert_eq!(Mount::of(file.as_raw_fd()).unwrap().filesystem, "proc");
-        assert!(!heeds_dsync(file.as_raw_fd()), "nobody has tried it there");
+        assert!(!honors_dsync(file.as_raw_fd()), "nobody has tried it there");
     }
 }

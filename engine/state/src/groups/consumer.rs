@@ -157,8 +157,8 @@ impl ConsumerGroup {
     }
 
     /// What the group would grow by if a member said so many bytes.
-    pub(super) fn growth(&self, id: &str, said: u64) -> u64 {
-        said.saturating_sub(self.members.get(id).map_or(0, Member::said_bytes))
+    pub(super) fn growth(&self, id: &str, subscription_bytes: u64) -> u64 {
+        subscription_bytes.saturating_sub(self.members.get(id).map_or(0, Member::subscription_bytes))
     }
 
     /// How many members are to be heard of by this protocol.
@@ -220,7 +220,8 @@ impl ConsumerGroup {
             self.epoch = next(self.epoch);
             epoch = self.epoch;
         }
-        let waiting = Waiting { call, epoch, owned: request.owned.map(one_by_one), tells_all: is_full };
+        let waiting =
+            Waiting { call, epoch, owned: request.owned.map(one_by_one), sends_assignment: is_full };
         self.wait(turn, &id, waiting);
         Ok(())
     }
@@ -493,20 +494,20 @@ fn next(epoch: i32) -> i32 {
 /// What classic members say and get, for tests.
 #[cfg(test)]
 pub(super) mod tests_of_classic {
-    use super::embedded::Given;
+    use super::embedded::EmbeddedAssignment;
     use bytes::{BufMut, Bytes, BytesMut};
     use flumen_model::PartitionNumber;
 
     pub(in crate::groups) fn given(topic: &str, numbers: &[u32]) -> Bytes {
         let numbers: Vec<_> = numbers.iter().copied().map(PartitionNumber).collect();
         let partitions = if numbers.is_empty() { Vec::new() } else { vec![(topic.into(), numbers)] };
-        Given::write(&partitions, &[])
+        EmbeddedAssignment::write(&partitions, &[])
     }
 
     /// In version 1: the topics, nothing for the assignor, and partitions of the first topic.
-    pub(in crate::groups) fn said(topics: &[&str], has: &[u32]) -> Bytes {
+    pub(in crate::groups) fn subscription_bytes(topics: &[&str], has: &[u32]) -> Bytes {
         let names: Vec<Box<str>> = topics.iter().copied().map(Into::into).collect();
-        let mut out = BytesMut::from(&super::embedded::Said::write(names.iter(), &[])[..]);
+        let mut out = BytesMut::from(&super::embedded::EmbeddedSubscription::write(names.iter(), &[])[..]);
         out[1] = 1;
         out.put_slice(&given(topics[0], has)[2..]);
         out.truncate(out.len() - 4);

@@ -270,8 +270,14 @@ impl Coordinator {
                 group.join(turn, call, request, chance)
             }
             Kind::Consumer(group) => {
-                let said = request.protocols.iter().map(Protocol::bytes).sum();
-                check_size(group.growth(&request.member, said), request.protocols.len(), held, turn, left)?;
+                let subscription_bytes = request.protocols.iter().map(Protocol::bytes).sum();
+                check_size(
+                    group.growth(&request.member, subscription_bytes),
+                    request.protocols.len(),
+                    held,
+                    turn,
+                    left,
+                )?;
                 group.join_classic(turn, call, request, chance)
             }
         })
@@ -328,9 +334,12 @@ impl Coordinator {
         let held = self.groups[&name].bytes;
         self.step(now, &name, |group, turn| {
             let names = request.topics.iter().flatten().chain(&request.pattern);
-            let said = names.map(|name| 16 + name.len() as u64).sum();
-            let growth =
-                if let Kind::Consumer(group) = group { group.growth(&request.member, said) } else { said };
+            let subscription_bytes = names.map(|name| 16 + name.len() as u64).sum();
+            let growth = if let Kind::Consumer(group) = group {
+                group.growth(&request.member, subscription_bytes)
+            } else {
+                subscription_bytes
+            };
             check_size(growth, 0, held, turn, left)?;
             if let Kind::Classic(classic) = group {
                 if !is_join {

@@ -129,12 +129,12 @@ impl Group {
     /// the time in which the node was down.
     pub(super) fn restored(stored: &Generation, now: Mono) -> Group {
         let mut group = Group::new(Some(stored));
-        for told in &stored.members {
-            if let Some(instance) = &told.instance {
-                group.statics.insert(instance.clone(), told.id.clone());
+        for durable in &stored.members {
+            if let Some(instance) = &durable.instance {
+                group.statics.insert(instance.clone(), durable.id.clone());
             }
-            let member = Member::restored(told.clone(), now.plus(millis(told.session_timeout_ms)));
-            group.members.insert(told.id.clone(), member);
+            let member = Member::restored(durable.clone(), now.plus(millis(durable.session_timeout_ms)));
+            group.members.insert(durable.id.clone(), member);
         }
         if !group.members.is_empty() {
             (group.phase, group.protocol, group.leader) =
@@ -154,7 +154,7 @@ impl Group {
 
     /// What its members take in memory, about.
     pub(super) fn bytes(&self) -> u64 {
-        let members: u64 = self.members.values().map(|member| member.told.bytes()).sum();
+        let members: u64 = self.members.values().map(|member| member.durable.bytes()).sum();
         members
             + self.protocol_type.len() as u64
             + self.promised.keys().map(|id| id.len() as u64).sum::<u64>()
@@ -180,7 +180,7 @@ impl Group {
         }
         self.check_member(&request.member, request.instance.as_deref())?;
         let member = &self.members[&*request.member];
-        let is_same = member.told.protocols == request.protocols;
+        let is_same = member.durable.protocols == request.protocols;
         let is_leader = *self.leader == *request.member;
         let is_retry = match self.phase {
             // Its answer may have been lost.
@@ -220,7 +220,7 @@ impl Group {
     pub(super) fn sync(&mut self, turn: &mut Turn<'_>, call: Call, request: SyncGroup) -> Result<()> {
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        let differs = |said: &Option<String>, is: &str| said.as_ref().is_some_and(|said| said != is);
+        let differs = |sent: &Option<String>, is: &str| sent.as_ref().is_some_and(|sent| sent != is);
         if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol)
         {
             return Err(inconsistent("the member takes the group for one of another protocol"));
@@ -231,7 +231,7 @@ impl Group {
         let member = self.members.get_mut(&*request.member).expect("it was checked");
         member.owes_sync = false;
         if self.phase == Phase::Stable {
-            let assignment = member.told.assignment.clone();
+            let assignment = member.durable.assignment.clone();
             turn.synced(call, Ok(self.synced(assignment)));
         } else if let Some(older) = member.syncing.replace(call) {
             turn.synced(older, Err(rebalancing()));
@@ -304,7 +304,7 @@ impl Group {
     /// Whether positions in a topic may be forgotten.
     pub(super) fn check_forget(&self, topic: &str) -> Result<()> {
         let reads =
-            |member: &Member| member.metadata(&self.protocol).is_none_or(|said| subscribes(said, topic));
+            |member: &Member| member.metadata(&self.protocol).is_none_or(|sent| subscribes(sent, topic));
         if !self.members.values().any(reads) {
             return Ok(());
         }
@@ -336,12 +336,12 @@ impl Group {
         let is_stable = self.phase == Phase::Stable;
         let only_stable = |bytes: Option<&Bytes>| bytes.filter(|_| is_stable).cloned().unwrap_or_default();
         let member = |member: &Member| MemberDescription {
-            member: member.told.id.clone(),
-            instance: member.told.instance.clone(),
-            client_id: member.told.client_id.clone(),
-            client_host: member.told.client_host.clone(),
+            member: member.durable.id.clone(),
+            instance: member.durable.instance.clone(),
+            client_id: member.durable.client_id.clone(),
+            client_host: member.durable.client_host.clone(),
             metadata: only_stable(member.metadata(&self.protocol)),
-            assignment: only_stable(Some(&member.told.assignment)),
+            assignment: only_stable(Some(&member.durable.assignment)),
         };
         GroupDescription {
             status: self.status(),
@@ -353,8 +353,8 @@ impl Group {
 
     fn joined(&self, id: &str, leader: &str, skip_assignment: bool) -> Joined {
         let member = |member: &Member| JoinedMember {
-            member: member.told.id.clone(),
-            instance: member.told.instance.clone(),
+            member: member.durable.id.clone(),
+            instance: member.durable.instance.clone(),
             metadata: member.metadata(&self.protocol).cloned().unwrap_or_default(),
         };
         Joined {
@@ -385,13 +385,14 @@ impl Group {
         let names = request.client_id.len()
             + request.client_host.len()
             + 2 * request.instance.as_ref().map_or(0, String::len);
-        let said: u64 = request.protocols.iter().map(Protocol::bytes).sum();
-        let old: u64 =
-            self.known(request).map_or(0, |member| member.told.protocols.iter().map(Protocol::bytes).sum());
+        let sent: u64 = request.protocols.iter().map(Protocol::bytes).sum();
+        let old: u64 = self
+            .known(request)
+            .map_or(0, |member| member.durable.protocols.iter().map(Protocol::bytes).sum());
         match self.known(request) {
-            Some(_) => said.saturating_sub(old),
+            Some(_) => sent.saturating_sub(old),
             None => {
-                said + (names + request.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64
+                sent + (names + request.protocol_type.len().saturating_sub(self.protocol_type.len())) as u64
             }
         }
     }

@@ -13,7 +13,7 @@ pub struct Call(pub u64);
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     /// What is durable of it with its generation.
-    pub(super) told: GroupMember,
+    pub(super) durable: GroupMember,
     /// Its join, until the generation begins.
     pub(super) joining: Option<Call>,
     /// Its sync, until the assignment is durable.
@@ -29,7 +29,7 @@ pub(super) struct Member {
 impl Member {
     /// A member that never belonged to a generation.
     pub(super) fn new(id: Box<str>, request: JoinGroup, call: Call, alive_until: Mono) -> Member {
-        let told = GroupMember {
+        let durable = GroupMember {
             id,
             instance: request.instance.map(String::into_boxed_str),
             client_id: request.client_id.into(),
@@ -39,27 +39,27 @@ impl Member {
             assignment: Bytes::new(),
             protocols: owned(request.protocols),
         };
-        let mut member = Member::restored(told, alive_until);
+        let mut member = Member::restored(durable, alive_until);
         (member.joining, member.is_new) = (Some(call), true);
         member
     }
 
     /// A member of a durable generation.
-    pub(super) fn restored(told: GroupMember, alive_until: Mono) -> Member {
+    pub(super) fn restored(durable: GroupMember, alive_until: Mono) -> Member {
         let alive_until = Some(alive_until);
-        Member { told, joining: None, syncing: None, alive_until, is_new: false, owes_sync: false }
+        Member { durable, joining: None, syncing: None, alive_until, is_new: false, owes_sync: false }
     }
 
     /// Takes over what it says when it joins again.
     pub(super) fn update(&mut self, request: JoinGroup) {
-        self.told.session_timeout_ms = request.session_timeout_ms;
-        self.told.rebalance_timeout_ms = request.rebalance_timeout_ms;
-        self.told.protocols = owned(request.protocols);
+        self.durable.session_timeout_ms = request.session_timeout_ms;
+        self.durable.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        self.durable.protocols = owned(request.protocols);
     }
 
     /// It was heard of.
     pub(super) fn renew(&mut self, now: Mono) {
-        self.alive_until = Some(now.plus(millis(self.told.session_timeout_ms)));
+        self.alive_until = Some(now.plus(millis(self.durable.session_timeout_ms)));
     }
 
     /// Whether its time is over; while it waits for others it is not.
@@ -72,7 +72,7 @@ impl Member {
     }
 
     pub(super) fn is_static(&self) -> bool {
-        self.told.instance.is_some()
+        self.durable.instance.is_some()
     }
 
     pub(super) fn knows(&self, protocol: &str) -> bool {
@@ -81,7 +81,7 @@ impl Member {
 
     /// What it said in a protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Option<&Bytes> {
-        let found = self.told.protocols.iter().find(|known| &*known.name == protocol);
+        let found = self.durable.protocols.iter().find(|known| &*known.name == protocol);
         found.map(|protocol| &protocol.metadata)
     }
 }

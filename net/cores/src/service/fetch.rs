@@ -28,7 +28,7 @@ struct Found {
     refused: usize,
     cut: usize,
     /// What of `bytes` the asker knows.
-    told: usize,
+    reported: usize,
 }
 
 impl Found {
@@ -54,10 +54,10 @@ impl Found {
     }
 
     /// How much more there is than the asker knows, where that matters to him.
-    fn news(&mut self) -> Option<i64> {
-        let news = self.bytes as i64 - self.told as i64;
-        self.told = self.bytes;
-        (self.request.is_shared && news != 0).then_some(news)
+    fn take_delta(&mut self) -> Option<i64> {
+        let delta = self.bytes as i64 - self.reported as i64;
+        self.reported = self.bytes;
+        (self.request.is_shared && delta != 0).then_some(delta)
     }
 
     /// How long to wait for more in all.
@@ -112,7 +112,7 @@ impl<B: IoBackend> ShardService<B> {
         async move {
             let all: Vec<usize> = (0..request.parts.len()).collect();
             let parts = vec![Ok(FetchedPart::default()); all.len()];
-            let mut found = Found { request, parts, bytes: 0, refused: 0, cut: 0, told: 0 };
+            let mut found = Found { request, parts, bytes: 0, refused: 0, cut: 0, reported: 0 };
             self.read_parts(&mut found, &all).await;
             if !found.request.wait.is_zero() && !self.is_enough(&mut found) && !waiting.hurried.get() {
                 self.wait_for_more(&mut found, &waiting).await;
@@ -126,10 +126,10 @@ impl<B: IoBackend> ShardService<B> {
     fn is_enough(&self, found: &mut Found) -> bool {
         let is_enough = found.is_enough();
         if !is_enough
-            && let Some(news) = found.news()
+            && let Some(delta) = found.take_delta()
             && let Some(router) = self.router.upgrade()
         {
-            router.report_fetch_progress(found.request.ticket, news);
+            router.report_fetch_progress(found.request.ticket, delta);
         }
         is_enough
     }

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// How often systemd is told.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the log says it.
-const LOG_EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// What is over sooner needs no words.
-const PATIENCE: Duration = Duration::from_secs(1);
+const BAR_DELAY: Duration = Duration::from_secs(1);
 /// A node that moved bytes may take so much longer, in microseconds.
 const EXTENSION_USEC: u32 = 120_000_000;
 
@@ -33,13 +33,13 @@ impl Count {
 
 /// What the cores have done.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct StartupWork {
     formatted: Count,
     recovered: Count,
     needs_peers: AtomicBool,
 }
 
-impl Work {
+impl StartupWork {
     pub(super) fn formatting(&self, done: u64, total: u64) {
         self.formatted.set(done, total);
     }
@@ -88,15 +88,15 @@ impl fmt::Display for Stage {
 }
 
 /// Who looks.
-enum Reader {
-    Manager { told: Option<Discriminant<Stage>>, bytes_moved: String },
+enum Sink {
+    Systemd { notified: Option<Discriminant<Stage>>, bytes_moved: String },
     Terminal { bar: Option<ProgressBar> },
     Log,
 }
 
 /// Shows how far the work is.
 pub(super) struct Progress {
-    reader: Reader,
+    sink: Sink,
     next: Instant,
 }
 
@@ -104,27 +104,27 @@ impl Progress {
     pub(super) fn new() -> Progress {
         let now = Instant::now();
         if std::env::var_os("NOTIFY_SOCKET").is_some() {
-            Progress { reader: Reader::Manager { told: None, bytes_moved: String::new() }, next: now }
+            Progress { sink: Sink::Systemd { notified: None, bytes_moved: String::new() }, next: now }
         } else if std::io::stderr().is_terminal() {
-            Progress { reader: Reader::Terminal { bar: None }, next: now + PATIENCE }
+            Progress { sink: Sink::Terminal { bar: None }, next: now + BAR_DELAY }
         } else {
-            Progress { reader: Reader::Log, next: now + LOG_EVERY }
+            Progress { sink: Sink::Log, next: now + LOG_INTERVAL }
         }
     }
 
     /// Shows it, if it is time.
-    pub(super) fn show(&mut self, work: &Work) {
+    pub(super) fn show(&mut self, work: &StartupWork) {
         let (now, stage) = (Instant::now(), work.stage());
         let is_time = now >= self.next;
-        match &mut self.reader {
-            Reader::Manager { told, bytes_moved } => {
-                if is_time || *told != Some(discriminant(&stage)) {
-                    *told = Some(discriminant(&stage));
-                    self.next = now + TELL_EVERY;
-                    tell(stage, bytes_moved);
+        match &mut self.sink {
+            Sink::Systemd { notified, bytes_moved } => {
+                if is_time || *notified != Some(discriminant(&stage)) {
+                    *notified = Some(discriminant(&stage));
+                    self.next = now + NOTIFY_INTERVAL;
+                    notify_systemd(stage, bytes_moved);
                 }
             }
-            Reader::Terminal { bar } => {
+            Sink::Terminal { bar } => {
                 if let Stage::Formatting { done, total } | Stage::Recovering { done, total } = stage
                     && is_time
                 {
@@ -135,17 +135,17 @@ impl Progress {
                     bar.set_message(stage.to_string());
                 }
             }
-            Reader::Log if is_time => {
-                self.next = now + LOG_EVERY;
+            Sink::Log if is_time => {
+                self.next = now + LOG_INTERVAL;
                 tracing::info!("{stage}");
             }
-            Reader::Log => {}
+            Sink::Log => {}
         }
     }
 }
 
 /// Tells systemd, which ends a start that takes too long. One that neither reads nor writes any more gets no more time.
-fn tell(stage: Stage, bytes_moved: &mut String) {
+fn notify_systemd(stage: Stage, bytes_moved: &mut String) {
     let status = stage.to_string();
     let moved = bytes_moved_now();
     if moved == *bytes_moved {
@@ -157,7 +157,7 @@ fn tell(stage: Stage, bytes_moved: &mut String) {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if let Reader::Terminal { bar: Some(bar) } = &self.reader {
+        if let Sink::Terminal { bar: Some(bar) } = &self.sink {
             bar.finish_and_clear();
         }
     }
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_newest_stage_is_told_with_how_far_it_is() {
-        let work = Work::default();
+        let work = StartupWork::default();
         assert_eq!(work.stage().to_string(), "starting");
         work.formatting(3 << 29, 4 << 30);
         assert_eq!(work.stage().to_string(), "formatting a new directory: 1.5 GiB of 4.0 GiB");
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_node_that_needs_its_peers_is_waiting_whenever_it_has_no_local_work() {
-        let work = Work::default();
+        let work = StartupWork::default();
         work.formatting(4, 4);
         work.waiting_for_peers();
         assert_eq!(work.stage(), Stage::WaitingForPeers);

@@ -90,7 +90,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
     let Bounds { ends, starts, corruption } = bounds;
     args.group
         .iter()
-        .try_for_each(|name| tell_joiner(&mut node_client, name, &topics, &committed, args.from))?;
+        .try_for_each(|name| print_group_notes(&mut node_client, name, &topics, &committed, args.from))?;
     let committer = args
         .subscription
         .as_ref()
@@ -133,7 +133,7 @@ pub(crate) fn run(args: &ConsumeArgs, servers: &Servers, output: OutputFormat) -
 }
 
 /// Says what a member may not expect of its group.
-fn tell_joiner(
+fn print_group_notes(
     node_client: &mut NodeClient,
     name: &str,
     topics: &[TopicMetadata],
@@ -228,7 +228,7 @@ impl Reading<'_> {
                 None => self.next_record(WAIT)?,
             };
             if record.is_none() || self.cut_off {
-                self.tell_connection();
+                self.report_connection();
             }
             let Some(record) = record else {
                 self.bear_silence(&mut heard)?;
@@ -258,7 +258,7 @@ impl Reading<'_> {
                     None => {}
                 }
             }
-            tell_gap(&topic, number, gap);
+            report_gap(&topic, number, gap);
         }
         Ok(record)
     }
@@ -278,7 +278,7 @@ impl Reading<'_> {
     }
 
     /// Says so when the node goes away and when it comes back, once each.
-    fn tell_connection(&mut self) {
+    fn report_connection(&mut self) {
         let servers = self.servers;
         match self.subscriber.trouble() {
             // The stall note has named the missing leader.
@@ -295,7 +295,7 @@ impl Reading<'_> {
         }
     }
 
-    fn tell_company(&mut self) {
+    fn warn_of_other_reader(&mut self) {
         if self.subscriber.other_readers() > Some(0) && !std::mem::replace(&mut self.has_company, true) {
             print::note(
                 "note: another reader has this subscription too, and each gets every record: --group shares them",
@@ -396,7 +396,7 @@ impl Reading<'_> {
         {
             self.commit()?;
             self.subscriber.keep_alive();
-            self.tell_connection();
+            self.report_connection();
         }
         Ok(())
     }
@@ -406,7 +406,7 @@ impl Reading<'_> {
         if let Some(group) = &self.args.group {
             return self.commit_as_member(group);
         }
-        self.tell_company();
+        self.warn_of_other_reader();
         for (topic, number, _) in self.subscriber.positions() {
             self.look_up_added(&topic, number)?;
         }
@@ -470,7 +470,7 @@ fn raft_group_of(topics: &[TopicMetadata], topic: &str, number: PartitionNumber)
 }
 
 /// Says so when records went away before they were read.
-fn tell_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
+fn report_gap(topic: &str, number: PartitionNumber, gone: Range<Offset>) {
     let (first, last) = (gone.start, gone.end.0 - 1);
     print::note(&format!(
         "note: {topic}/{number}: offsets {first} to {last} are gone: trimmed, expired or given up"

@@ -65,7 +65,8 @@ impl Node {
 
     /// Starts a node and waits until it is ready.
     pub fn start_at(data: &Path, native: &str) -> Node {
-        Node::try_start(data, native).unwrap_or_else(|said| panic!("the node did not start: {said}"))
+        Node::try_start(data, native)
+            .unwrap_or_else(|output_text| panic!("the node did not start: {output_text}"))
     }
 
     /// Starts a node; what it said, when it ended instead.
@@ -76,7 +77,8 @@ impl Node {
     /// Starts a node with a few settings of its own, and waits until it is ready.
     pub fn start_with(data: &Path, shards: u16, settings: &[&str]) -> Node {
         let command = start_command_with(data, "127.0.0.1:0", shards, settings);
-        Node::try_run(command, data).unwrap_or_else(|said| panic!("the node did not start: {said}"))
+        Node::try_run(command, data)
+            .unwrap_or_else(|output_text| panic!("the node did not start: {output_text}"))
     }
 
     /// Starts a node where one was killed. Its port may be in somebody's hands for a moment.
@@ -85,8 +87,8 @@ impl Node {
         for _ in 0..100 {
             match Node::try_run(start(), data) {
                 Ok(node) => return node,
-                Err(said) if said.contains("cannot listen") => last = said,
-                Err(said) => panic!("the node does not come back: {said}"),
+                Err(output_text) if output_text.contains("cannot listen") => last = output_text,
+                Err(output_text) => panic!("the node does not come back: {output_text}"),
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -147,8 +149,8 @@ impl Node {
     pub fn terminate(mut self) -> (ExitStatus, String, String) {
         send_signal(self.pid(), "TERM");
         let status = self.child.wait().unwrap();
-        let said = |half: &mut Option<JoinHandle<String>>| half.take().unwrap().join().unwrap();
-        let (out, err) = (said(&mut self.rest_of_stdout), said(&mut self.stderr));
+        let output_text = |half: &mut Option<JoinHandle<String>>| half.take().unwrap().join().unwrap();
+        let (out, err) = (output_text(&mut self.rest_of_stdout), output_text(&mut self.stderr));
         (status, out, err)
     }
 
@@ -167,7 +169,7 @@ impl Node {
     /// Runs a verb that must end with 0, and returns its standard output.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -184,7 +186,7 @@ impl Node {
     /// Produces text, one record a line; must end with 0.
     pub fn produce(&self, args: &[&str], input: &str) {
         let output = self.feed(&[&["produce"], args].concat(), input.as_bytes());
-        assert!(output.status.success(), "{args:?}: {}", said(&output));
+        assert!(output.status.success(), "{args:?}: {}", output_text(&output));
     }
 }
 
@@ -247,11 +249,11 @@ pub fn flumen(args: &[&str]) -> Output {
 /// Nothing in a stopped node's directory is damaged.
 pub fn assert_checks(data: &Path, why: &str) {
     let check = flumen(&["check", data.to_str().unwrap()]);
-    assert_eq!(check.status.code(), Some(0), "{why}: {}", said(&check));
+    assert_eq!(check.status.code(), Some(0), "{why}: {}", output_text(&check));
 }
 
 /// Both outputs of a process.
-pub fn said(output: &Output) -> String {
+pub fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -289,6 +291,10 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 
 /// Asserts an exit code, and that something is said.
 #[track_caller]
-pub fn assert_says(output: &Output, code: i32, text: &str) {
-    assert!(output.status.code() == Some(code) && said(output).contains(text), "{}", said(output));
+pub fn assert_output(output: &Output, code: i32, text: &str) {
+    assert!(
+        output.status.code() == Some(code) && output_text(output).contains(text),
+        "{}",
+        output_text(output)
+    );
 }

@@ -71,7 +71,7 @@ pub fn on_small_disk(name: &str, mib: u32, body: impl FnOnce(&Path)) {
     let mut child = way.command(place, mib, "exec \"$0\" \"$@\"");
     child.arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
     let output = child.env(MOUNTED_AT, place.join("disk")).output().unwrap();
-    let told = super::said(&output);
+    let told = super::output_text(&output);
     // A name that is not the test's would run nothing and pass.
     assert!(output.status.success() && told.contains("1 passed"), "{}: {told}", output.status);
 }

@@ -1,7 +1,7 @@
 //! Status, metrics and the health check of three real nodes, through outages and catch-up.
 
 use crate::common::cluster::Cluster;
-use crate::common::{Node, said, send_signal, until};
+use crate::common::{Node, output_text, send_signal, until};
 use crate::{http_request, request_until, value};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -105,7 +105,7 @@ fn the_tools_show_node_ids_all_replicas_and_topics_at_risk() {
     node.ok(&["topic", "create", "two", "--replicas", "2", "--set", "min.insync.replicas=2"]);
     node.ok(&["topic", "create", "one", "--replicas", "1", "--set", "min.insync.replicas=2"]);
     let refused = node.run(&["topic", "create", "four", "--replicas", "4"]);
-    assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
+    assert_eq!(refused.status.code(), Some(64), "{}", output_text(&refused));
     assert_eq!(node.json(&["topic", "list"])["topics"].as_array().unwrap().len(), 2);
     let replicas = |topic| node.json(&["topic", "describe", topic])["partitions"][0]["replicas"].clone();
     assert_eq!(["one", "two"].map(|topic| replicas(topic).as_array().unwrap().len()), [1, 3]);

@@ -1,6 +1,6 @@
 //! Consumer groups as operators see them: their lag, and their names.
 
-use crate::common::{FLUMEN, Node, feed, said, start_command_with};
+use crate::common::{FLUMEN, Node, feed, output_text, start_command_with};
 use crate::{http_of, request_until, value};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -47,7 +47,7 @@ fn control_characters_in_a_group_name_reach_pipes_and_no_terminal() {
             &format!("{FLUMEN} group {args} -b {}", node.addr),
             "/dev/null",
         ]);
-        let shown = said(&feed(terminal, b""));
+        let shown = output_text(&feed(terminal, b""));
         assert!(shown.contains("[2Jb") && !shown.contains(['\x1b', '\u{9b}']), "{args}: {shown:?}");
     }
 }

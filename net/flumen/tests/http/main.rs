@@ -7,7 +7,7 @@ mod common;
 mod cluster;
 mod groups;
 
-use common::{Node, said, start_command, start_command_with};
+use common::{Node, output_text, start_command, start_command_with};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -57,7 +57,7 @@ fn a_scrape_shows_what_was_produced_and_who_is_behind() {
     node.produce(&["orders"], "one\ntwo\nthree\n");
     node.ok(&["subscription", "reset", "billing", "--to", "start", "--topic", "orders"]);
     let refused = node.run(&["produce", "no such topic"]);
-    assert!(!refused.status.success(), "{}", said(&refused));
+    assert!(!refused.status.success(), "{}", output_text(&refused));
 
     let all = ["flumen_journal_writes_total{shard=\"0\"}", "flumen_journal_writes_total{shard=\"1\"}"];
     let metrics = request_until(http, "GET /metrics", |status, metrics| {

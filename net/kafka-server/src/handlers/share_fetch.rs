@@ -120,7 +120,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     async fn acquire(&self, request: &ShareRequest, session: &mut ShareSession, reply: &mut ShareReply) {
-        let is_new = self.learn_group(&request.group, session).await;
+        let is_new = self.refresh_group(&request.group, session).await;
         let (mut by_shard, mut names) = (BTreeMap::<ShardId, Vec<RaftGroupId>>::new(), BTreeMap::new());
         for named in &session.partitions.clone() {
             match (self.share_place(*named), &is_new) {
@@ -143,25 +143,25 @@ impl<B: IoBackend> Connection<B> {
         session.turn = session.turn.wrapping_add(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(0);
         let terms = session.group.terms_at(UnixMillis(self.server.backend().wall_ms()));
-        let wish = ShareAcquireParams {
+        let acquire_request = ShareAcquireParams {
             share: Share { name: request.group.as_str().into(), terms },
             holder: session.holder,
-            raft_groups: in_turn(by_shard, session.turn),
+            raft_groups: rotated(by_shard, session.turn),
             records_max: request.records_max.unsigned_abs(),
             bytes_max: bytes_max.min(self.shard().limits().reply_bytes_per_connection_max),
             whole_batches: request.whole_batches,
         };
         if is_new == Ok(true) {
-            self.router().wait_for_any(&wish, Duration::ZERO).await;
+            self.router().wait_for_any(&acquire_request, Duration::ZERO).await;
         }
         let is_whole = !names.is_empty() && names.len() == session.partitions.len();
         let found = self
             .router()
-            .acquire_shared(&wish, if is_whole { wait_of(request) } else { Duration::ZERO })
+            .acquire_shared(&acquire_request, if is_whole { wait_of(request) } else { Duration::ZERO })
             .await;
         let is_refused = found.acquired.is_empty() && !(is_whole && found.refused.is_empty());
         let bytes = found.acquired.iter().flat_map(|taken| &taken.records).map(Bytes::len).sum();
-        self.note_owners(wish.raft_groups.iter().map(|(shard, _)| *shard), bytes);
+        self.note_owners(acquire_request.raft_groups.iter().map(|(shard, _)| *shard), bytes);
         for (raft_group, error) in found.refused {
             self.figures().refused(&error);
             reply.part(names[&raft_group]).fetched = refusal(Api::ShareFetch, &error);
@@ -180,7 +180,7 @@ impl<B: IoBackend> Connection<B> {
     }
 
     /// Tells the coordinator of topics that are new to the session, and learns the group's settings. Whether there were any.
-    async fn learn_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
+    async fn refresh_group(&self, name: &str, session: &mut ShareSession) -> Result<bool> {
         let (backend, view) = (self.server.backend(), self.view());
         let mut topics: Vec<TopicId> = session.partitions.iter().map(|(topic, _)| *topic).collect();
         topics.dedup();
@@ -194,8 +194,10 @@ impl<B: IoBackend> Connection<B> {
         } else {
             let requested =
                 self.router().call_coordinator(DescribeShareGroups { groups: vec![name.to_owned()] });
-            if let Ok(Ok(told)) = timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await {
-                session.group = only(told).map(|raft_group| raft_group.stored).unwrap_or_default();
+            if let Ok(Ok(described)) =
+                timeout(backend, SETTINGS_REFRESH_TIMEOUT, backend.spawn(requested)).await
+            {
+                session.group = only(described).map(|raft_group| raft_group.stored).unwrap_or_default();
             }
         }
         session.refresh_at = backend.now().plus(SETTINGS_REFRESH_INTERVAL);
@@ -214,7 +216,7 @@ fn wait_of(request: &ShareRequest) -> Duration {
 }
 
 /// Shards and their partitions, so that each is the very first in some turn.
-fn in_turn(by_shard: BTreeMap<ShardId, Vec<RaftGroupId>>, turn: usize) -> Vec<(ShardId, Vec<RaftGroupId>)> {
+fn rotated(by_shard: BTreeMap<ShardId, Vec<RaftGroupId>>, turn: usize) -> Vec<(ShardId, Vec<RaftGroupId>)> {
     let mut shards = Vec::from_iter(by_shard);
     let count = shards.len().max(1);
     shards.rotate_left(turn % count);

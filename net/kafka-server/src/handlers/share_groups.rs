@@ -47,21 +47,21 @@ impl<B: IoBackend> Connection<B> {
                 .subscribed_topic_names
                 .map(|names| names.iter().map(|name| owned(name)).collect()),
         };
-        let told = self.router().call_coordinator(coordinator_request).await;
-        let (code, message) = outcome(Api::ShareGroupHeartbeat, &told);
+        let result = self.router().call_coordinator(coordinator_request).await;
+        let (code, message) = outcome(Api::ShareGroupHeartbeat, &result);
         let response =
             ShareGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message);
-        let Ok(told) = told else { return response };
-        let assignment = told.assigned.map(|assigned| {
+        let Ok(result) = result else { return response };
+        let assignment = result.assigned.map(|assigned| {
             let topics = assigned.into_iter().map(|(topic, partitions)| {
                 heard::TopicPartitions::default().with_topic_id(topic.0).with_partitions(numbers(partitions))
             });
             heard::Assignment::default().with_topic_partitions(topics.collect())
         });
         response
-            .with_member_id(Some(text(told.member)))
-            .with_member_epoch(told.epoch)
-            .with_heartbeat_interval_ms(told.heartbeat_interval_ms)
+            .with_member_id(Some(text(result.member)))
+            .with_member_epoch(result.epoch)
+            .with_heartbeat_interval_ms(result.heartbeat_interval_ms)
             .with_assignment(assignment)
     }
 
@@ -71,7 +71,7 @@ impl<B: IoBackend> Connection<B> {
 
     /// What is durable of a share group; nothing of one that is not there yet.
     pub(super) async fn stored_share_group(&self, group: &str) -> Result<ShareGroup> {
-        or_new(self.share_group(group).await.map(|group| group.stored))
+        or_default(self.share_group(group).await.map(|group| group.stored))
     }
 
     pub(super) async fn alter_share_group(&self, group: &str, change: ShareChange) -> Result<()> {
@@ -145,7 +145,9 @@ impl<B: IoBackend> Connection<B> {
             groups.extend(raft_group_of(view, name, *number));
             self.pace(done).await;
         }
-        let found = all_led(self.router().count_shared(view, &requested.group_id, groups.into_iter()).await)?;
+        let found = fail_if_retriable(
+            self.router().count_shared(view, &requested.group_id, groups.into_iter()).await,
+        )?;
         let offset = |name: &str, number| {
             let unknown = PartitionOffset { number, start: -1, lag: -1, refusal: Refusal::default() };
             match raft_group_of(view, name, number).map(|group| &found[&group]) {
@@ -187,7 +189,7 @@ impl<B: IoBackend> Connection<B> {
 
     async fn reset_share_group(&self, request: &AlterShareGroupOffsetsRequest) -> Result<Vec<AlteredTopic>> {
         let (name, view) = (request.group_id.as_str(), &self.view());
-        or_new(self.share_group(name).await.and_then(ShareGroupDescription::without_members))?;
+        or_default(self.share_group(name).await.and_then(ShareGroupDescription::without_members))?;
         let read = request.topics.iter().filter_map(|topic| Some(view.topic(topic.topic_name.as_str())?.id));
         self.alter_share_group(name, ShareChange::Read(read.collect())).await?;
         let starts = request.topics.iter().flat_map(|topic| {
@@ -196,7 +198,7 @@ impl<B: IoBackend> Connection<B> {
                 Some((group, u64::try_from(part.start_offset).ok().map(Offset)))
             })
         });
-        let done = all_led(self.router().reset_shared(view, name, &starts.collect()).await)?;
+        let done = fail_if_retriable(self.router().reset_shared(view, name, &starts.collect()).await)?;
         let topics = request.topics.iter().map(|topic| {
             let parts = topic.partitions.iter().map(|part| {
                 let done = raft_group_of(view, &topic.topic_name, part.partition_index)
@@ -247,7 +249,7 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn or_new(group: Result<ShareGroup>) -> Result<ShareGroup> {
+fn or_default(group: Result<ShareGroup>) -> Result<ShareGroup> {
     match group {
         Err(error) if error.code == Code::UnknownSubscription => Ok(ShareGroup::default()),
         group => group,
@@ -255,10 +257,12 @@ fn or_new(group: Result<ShareGroup>) -> Result<ShareGroup> {
 }
 
 /// What passes is said of the whole group: only then admin clients ask again.
-fn all_led<T>(responses: BTreeMap<RaftGroupId, Result<T>>) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
+fn fail_if_retriable<T>(
+    responses: BTreeMap<RaftGroupId, Result<T>>,
+) -> Result<BTreeMap<RaftGroupId, Result<T>>> {
     let mut errors = responses.values().filter_map(|response| response.as_ref().err());
-    let passing = errors.find(|error| matches!(error.code.kind(), Kind::Retry | Kind::NotLeader)).cloned();
-    passing.map_or(Ok(responses), Err)
+    let retriable = errors.find(|error| matches!(error.code.kind(), Kind::Retry | Kind::NotLeader)).cloned();
+    retriable.map_or(Ok(responses), Err)
 }
 
 fn raft_group_of(view: &MetadataView, topic: &str, number: i32) -> Result<RaftGroupId> {

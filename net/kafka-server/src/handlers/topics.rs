@@ -25,7 +25,7 @@ use super::configs::source_of;
 use super::placement::{Refusal, refuse_growth, size_of};
 
 /// Kafka's code and sentence in an answer.
-type Told = (i16, Option<StrBytes>);
+type ErrorAndMessage = (i16, Option<StrBytes>);
 
 const REPEATED: Refusal = (codes::INVALID_REQUEST, "name each topic once in a request");
 const OTHER_NAME: Refusal =
@@ -40,7 +40,7 @@ impl<B: IoBackend> Connection<B> {
         let mut results = EncodedList::new(header);
         let repeated = self.repeated(request.topics.iter().map(|topic| &topic.name)).await;
         for topic in request.topics.into_iter().filter(|topic| !repeated.contains(&topic.name)) {
-            results.push(&self.create(topic, request.validate_only, header.version).await);
+            results.push(&self.create_topic_result(topic, request.validate_only, header.version).await);
             // Validating alone places thousands of partitions without ever waiting.
             self.server.backend().yield_now().await;
         }
@@ -64,13 +64,18 @@ impl<B: IoBackend> Connection<B> {
         repeated
     }
 
-    async fn create(&self, requested: CreatableTopic, rehearse: bool, version: i16) -> CreatableTopicResult {
+    async fn create_topic_result(
+        &self,
+        requested: CreatableTopic,
+        rehearse: bool,
+        version: i16,
+    ) -> CreatableTopicResult {
         let result = CreatableTopicResult::default()
             .with_name(requested.name.clone())
             .with_num_partitions(-1)
             .with_replication_factor(-1);
-        let (partitions, replicas) = match self.make(&requested, rehearse).await {
-            Ok(made) if version >= 5 => made,
+        let (partitions, replicas) = match self.create_topic(&requested, rehearse).await {
+            Ok(created) if version >= 5 => created,
             Ok(_) => return result,
             Err((code, message)) => return result.with_error_code(code).with_error_message(message),
         };
@@ -89,12 +94,12 @@ impl<B: IoBackend> Connection<B> {
 
     /// Creates a topic and returns how many partitions it has and how many replicas these have, or Kafka's code and why not.
     /// Whoever asks for one that is there is told so before anything else is looked at.
-    async fn make(
+    async fn create_topic(
         &self,
         requested: &CreatableTopic,
         rehearse: bool,
-    ) -> std::result::Result<(u32, i16), Told> {
-        let told = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
+    ) -> std::result::Result<(u32, i16), ErrorAndMessage> {
+        let to_kafka = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
         let name = requested.name.as_str().to_owned();
         if self.topic(&TopicRef::Name(name.clone())).is_ok() {
             // It may have been deleted on another node a moment ago.
@@ -102,25 +107,25 @@ impl<B: IoBackend> Connection<B> {
             let again =
                 CreateTopic { name: name.clone(), partitions: 1, replicas: -1, settings, rehearse: true };
             match self.router().call_controller(again).await {
-                Err(error) if error.code != Code::TopicExists => return Err(told(error)),
-                Err(_) => return Err(told(topic_exists(&name))),
+                Err(error) if error.code != Code::TopicExists => return Err(to_kafka(error)),
+                Err(_) => return Err(to_kafka(topic_exists(&name))),
                 Ok(()) => {}
             }
         }
         let view = self.view();
         let (partitions, replicas) = size_of(requested, &self.setup, &view).map_err(refused)?;
-        let factor = view.replication_factor(replicas).map_err(told)?;
+        let factor = view.replication_factor(replicas).map_err(to_kafka)?;
         let mut settings = Vec::with_capacity(requested.configs.len());
         for pair in &requested.configs {
             let value = pair.value.as_ref().map_or("", |value| value.as_str());
             if pair.value.is_some() && value.is_empty() {
                 // In Kafka that is a value, and of `cleanup.policy` one that keeps records for ever; none is the default.
-                TopicSettings::default().set(pair.name.as_str(), value).map_err(told)?;
+                TopicSettings::default().set(pair.name.as_str(), value).map_err(to_kafka)?;
             }
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
         }
         let create = CreateTopic { name, partitions, replicas, settings, rehearse };
-        self.router().call_controller(create).await.map_err(told)?;
+        self.router().call_controller(create).await.map_err(to_kafka)?;
         if !rehearse {
             self.wait_for_topic(requested.name.as_str(), 1).await;
             let assignments =
@@ -168,7 +173,7 @@ impl<B: IoBackend> Connection<B> {
             return deletion(given_name, id, refused(OTHER_NAME));
         }
         let command = ChangeMetadata(Box::new(Command::DeleteTopic { topic: id }));
-        let told = match self.router().call_controller(command).await {
+        let to_kafka = match self.router().call_controller(command).await {
             Err(error) if error.code == Code::UnknownTopic => (codes::UNKNOWN_TOPIC_ID, None),
             Err(error) => outcome(Api::DeleteTopics, &Err::<(), _>(error)),
             Ok(()) => {
@@ -176,7 +181,7 @@ impl<B: IoBackend> Connection<B> {
                 (codes::NONE, None)
             }
         };
-        deletion(name.or(given_name), id, told)
+        deletion(name.or(given_name), id, to_kafka)
     }
 
     pub(super) async fn create_partitions(
@@ -229,16 +234,16 @@ impl<B: IoBackend> Connection<B> {
     }
 }
 
-fn refused((code, message): Refusal) -> Told {
+fn refused((code, message): Refusal) -> ErrorAndMessage {
     (code, Some(StrBytes::from_static_str(message)))
 }
 
 /// The partitions exist, so the code must be one that clients do not retry.
-fn misplaced(error: Error) -> Told {
+fn misplaced(error: Error) -> ErrorAndMessage {
     (codes::INVALID_REPLICA_ASSIGNMENT, Some(text(error.message)))
 }
 
-fn deletion(name: Option<TopicName>, id: TopicId, (code, message): Told) -> DeletableTopicResult {
+fn deletion(name: Option<TopicName>, id: TopicId, (code, message): ErrorAndMessage) -> DeletableTopicResult {
     DeletableTopicResult::default()
         .with_name(name)
         .with_topic_id(id.0)

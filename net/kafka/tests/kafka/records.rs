@@ -77,9 +77,10 @@ fn the_answer_to_a_produce_is_read_by_clients_in_every_version() {
         let leaders = read.responses[0].partition_responses.iter().map(|part| &part.current_leader);
         let leaders: Vec<_> = leaders.map(|leader| (leader.leader_id.0, leader.leader_epoch)).collect();
         assert_eq!(leaders, [if version >= 10 { (2, 9) } else { (-1, -1) }, (-1, -1)], "{version}");
-        let told = read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
-        let told: Vec<_> = told.collect();
-        assert_eq!(told, [(2, "b.example.net", 19_092)][..usize::from(version >= 10)], "{version}");
+        let endpoints =
+            read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
+        let endpoints: Vec<_> = endpoints.collect();
+        assert_eq!(endpoints, [(2, "b.example.net", 19_092)][..usize::from(version >= 10)], "{version}");
     }
 }
 
@@ -120,8 +121,9 @@ fn the_answer_to_a_fetch_is_read_by_clients_and_holds_the_logs_own_bytes() {
         assert_eq!(parts[1].records.as_ref().map(Bytes::len), Some(0), "empty, and not null");
         let leaders: Vec<_> = parts.iter().map(|part| part.current_leader.leader_id.0).collect();
         assert_eq!(leaders, [-1, if version >= 12 { 2 } else { -1 }], "{version}");
-        let told = read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
-        let told: Vec<_> = told.collect();
-        assert_eq!(told, [(2, "b.example.net", 19_092)][..usize::from(version >= 16)], "{version}");
+        let endpoints =
+            read.node_endpoints.iter().map(|node| (node.node_id.0, node.host.as_str(), node.port));
+        let endpoints: Vec<_> = endpoints.collect();
+        assert_eq!(endpoints, [(2, "b.example.net", 19_092)][..usize::from(version >= 16)], "{version}");
     }
 }

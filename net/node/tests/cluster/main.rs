@@ -56,7 +56,7 @@ fn each_unstarted<F: Future<Output = ()> + 'static>(
 ) {
     for seed in seeds(few) {
         let cluster = MemCluster::new();
-        cluster.set_story(std::env::var("FLUMEN_STORY").is_ok());
+        cluster.set_event_log(std::env::var("FLUMEN_STORY").is_ok());
         let _last = Last { seed, cluster: cluster.clone() };
         let shared = cluster.clone();
         let run = cluster.run(seed, move |backend| script(Nodes::new(backend, shared)));
@@ -74,7 +74,7 @@ struct Last {
 impl Drop for Last {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("seed {}\n{}", self.seed, self.cluster.take_story().join("\n"));
+            eprintln!("seed {}\n{}", self.seed, self.cluster.take_event_log().join("\n"));
         }
     }
 }

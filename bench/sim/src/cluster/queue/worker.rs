@@ -119,7 +119,11 @@ impl Worker {
 
     /// The term in which the node says that it leads.
     async fn term_now(&mut self) -> Option<i32> {
-        self.guide.told().await.filter(|(node, _)| *node == self.guide.node()).map(|(_, term)| term)
+        self.guide
+            .leader_in_metadata()
+            .await
+            .filter(|(node, _)| *node == self.guide.node())
+            .map(|(_, term)| term)
     }
 
     /// Group, member and epoch of the next request.
@@ -163,7 +167,7 @@ impl Worker {
                     term,
                     requested_at,
                 };
-                queue.scene.whisper(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
+                queue.scene.log_verbose(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
                 queue.judge(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
                 // Kafka's clients would call it a gap, and have it deleted.
@@ -199,7 +203,7 @@ impl Worker {
             self.guide.request(Api::ShareAcknowledge, &request).await;
         let code =
             response.and_then(|mut response| Some(response.responses.pop()?.partitions.pop()?.error_code));
-        queue.scene.whisper(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
+        queue.scene.log_verbose(|| format!("{ack_type:?} of {deliveries:?}: {code:?}"));
         queue.scene.count(&format!("queue: {ack_type:?}: {code:?}"), count as u64);
         if code == Some(Code::NotLent.kafka()) {
             return;

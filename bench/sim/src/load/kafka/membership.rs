@@ -77,7 +77,7 @@ impl MemberAtWork {
         self.shared.lock().oracle.groups.membership_request(GROUP, returning);
         let joined = self.request_join().await;
         let now = self.backend.now().0;
-        self.shared.lock().story.say(now, || {
+        self.shared.lock().event_log.log(now, || {
             let response = joined.as_ref().map(|joined| (joined.error_code, joined.generation_id));
             format!("member {} asks {GROUP} to join: {response:?}", self.own.number)
         });
@@ -127,9 +127,10 @@ impl MemberAtWork {
         topics.dedup();
         // Who sees other partitions says something else, so that a group whose leader is away shares them anew too.
         let seen = Some(self.catalog.in_words());
-        let said = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
-        let protocol =
-            JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(consumer(&said));
+        let subscription = ConsumerProtocolSubscription::default().with_topics(topics).with_user_data(seen);
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(text("range"))
+            .with_metadata(consumer(&subscription));
         let mut request = JoinGroupRequest::default()
             .with_group_id(group_id())
             .with_group_instance_id(self.own.instance.as_deref().map(text))
@@ -175,7 +176,7 @@ impl MemberAtWork {
         let now = self.backend.now().0;
         let mut sim = self.shared.lock();
         sim.stats.count("assignments", 1);
-        sim.story.say(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
+        sim.event_log.log(now, || format!("{by:?} of {GROUP} has {partitions:?}"));
         sim.oracle.assigned(GROUP, &by, &partitions, (requested_at, now), SESSION.as_nanos() as u64);
         let owned = partitions.into_iter().map(|name| (name, None)).collect();
         self.own.lock().belonging = Some(Belonging { by, owned, seen });
@@ -213,11 +214,11 @@ impl MemberAtWork {
         let requested_at = self.backend.now().0;
         let response = self.coordinator.request(Api::Heartbeat, &request, REQUEST_TIMEOUT).await;
         let Some(response): Option<HeartbeatResponse> = response else { return };
-        self.take_word(&by, response.error_code, requested_at);
+        self.handle_code(&by, response.error_code, requested_at);
     }
 
     /// What the node says to a member of a generation.
-    pub(super) fn take_word(&mut self, by: &Credentials, code: i16, requested_at: u64) {
+    pub(super) fn handle_code(&mut self, by: &Credentials, code: i16, requested_at: u64) {
         if code == codes::NONE {
             let mut sim = self.shared.lock();
             if std::mem::take(&mut self.has_returned) {
@@ -277,11 +278,11 @@ impl MemberAtWork {
             Dialect::Librdkafka => request.with_key(text(GROUP)),
             Dialect::Java => request.with_coordinator_keys(vec![text(GROUP)]),
         };
-        let told = self.coordinator.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
-        let told: Option<FindCoordinatorResponse> = told;
-        let found = told.is_some_and(|told| {
-            told.error_code == codes::NONE
-                && told.coordinators.iter().all(|one| one.error_code == codes::NONE)
+        let response = self.coordinator.request(Api::FindCoordinator, &request, REQUEST_TIMEOUT).await;
+        let response: Option<FindCoordinatorResponse> = response;
+        let found = response.is_some_and(|response| {
+            response.error_code == codes::NONE
+                && response.coordinators.iter().all(|one| one.error_code == codes::NONE)
         });
         self.shared.count("coordinators found", u64::from(found));
     }
@@ -293,13 +294,14 @@ pub(crate) fn read_assignment(mut bytes: Bytes) -> (Vec<Named>, Bytes) {
         return Default::default();
     }
     let version = bytes.get_i16();
-    let told = ConsumerProtocolAssignment::decode(&mut bytes, version);
-    let told = told.unwrap_or_else(|error| panic!("an assignment is not what the leader wrote: {error}"));
+    let response = ConsumerProtocolAssignment::decode(&mut bytes, version);
+    let response =
+        response.unwrap_or_else(|error| panic!("an assignment is not what the leader wrote: {error}"));
     let of = |topic: TopicPartition| {
         let name = topic.topic.to_string();
         topic.partitions.into_iter().map(move |number| (name.clone(), number as u32))
     };
-    let mut partitions: Vec<_> = told.assigned_partitions.into_iter().flat_map(of).collect();
+    let mut partitions: Vec<_> = response.assigned_partitions.into_iter().flat_map(of).collect();
     partitions.sort();
-    (partitions, told.user_data.unwrap_or_default())
+    (partitions, response.user_data.unwrap_or_default())
 }

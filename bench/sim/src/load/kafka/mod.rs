@@ -47,10 +47,10 @@ impl Catalog {
     async fn fetch(rpc: &mut KafkaClient, backend: &MemBackend, shared: &Shared) -> Option<Catalog> {
         let requested_at = backend.now().0;
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let told: MetadataResponse = rpc.request(Api::Metadata, &request, REQUEST_TIMEOUT).await?;
+        let response: MetadataResponse = rpc.request(Api::Metadata, &request, REQUEST_TIMEOUT).await?;
         let (mut catalog, now) = (Catalog::default(), backend.now().0);
         let sim = shared.lock();
-        for topic in told.topics {
+        for topic in response.topics {
             let Some(name) = topic.name.filter(|_| topic.error_code == 0) else { continue };
             for part in topic.partitions {
                 let named = (name.as_str().to_string(), part.partition_index as u32);

@@ -283,14 +283,15 @@ impl KafkaProducerAtWork {
                     sim.oracle.acked(*id, topic, *number, base.map(|base| base + place), now);
                 }
                 sim.stats.count("records acked through Kafka", parcel.ids.len() as u64);
-                sim.story.say(now, || format!("{:?} are acked at {topic} {number} {base:?}", parcel.ids));
+                sim.event_log.log(now, || format!("{:?} are acked at {topic} {number} {base:?}", parcel.ids));
             }
             code => {
                 sim.stats.count(&format!("batches refused through Kafka: {code}"), 1);
                 if [codes::UNKNOWN_TOPIC_OR_PARTITION, codes::UNKNOWN_TOPIC_ID].contains(&code) {
                     self.catalog.seats.clear();
                 }
-                sim.story.say(now, || format!("{:?} are refused at {topic} {number}: {code}", parcel.ids));
+                sim.event_log
+                    .log(now, || format!("{:?} are refused at {topic} {number}: {code}", parcel.ids));
                 if code == Code::OutOfOrderSequence.kafka() && is_next && self.own.is_idempotent {
                     let why = part.error_message.as_ref().map_or("", |message| message.as_str());
                     sim.oracle.producer_forgotten(parcel.ids[0], why);
@@ -329,10 +330,10 @@ impl KafkaProducerAtWork {
             .with_transaction_timeout_ms(60_000)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        let told = self.rpc.request(Api::InitProducerId, &request, REQUEST_TIMEOUT).await;
-        let told: Option<InitProducerIdResponse> = told;
-        let told = told.filter(|told| told.error_code == codes::NONE);
-        let identity = told.map(|told| (ProducerId(told.producer_id.0), told.producer_epoch));
+        let response = self.rpc.request(Api::InitProducerId, &request, REQUEST_TIMEOUT).await;
+        let response: Option<InitProducerIdResponse> = response;
+        let response = response.filter(|response| response.error_code == codes::NONE);
+        let identity = response.map(|response| (ProducerId(response.producer_id.0), response.producer_epoch));
         self.own.lock().identity = identity;
         identity.is_some()
     }

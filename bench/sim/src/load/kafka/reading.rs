@@ -237,7 +237,7 @@ impl MemberAtWork {
         let Some((by, offsets)) = of.filter(|(_, offsets)| !offsets.is_empty()) else { return };
         let requested_at = self.backend.now().0;
         if let Some(code) = self.commit_as(&by, &offsets).await {
-            self.take_word(&by, code, requested_at);
+            self.handle_code(&by, code, requested_at);
         }
     }
 
@@ -279,7 +279,7 @@ impl MemberAtWork {
             Some(_) if refused.is_some() => sim.oracle.groups.commit_refused(GROUP, id),
             Some(_) => {}
         }
-        sim.story.say(now, || format!("{by:?} commits {offsets:?}: {code:?}"));
+        sim.event_log.log(now, || format!("{by:?} commits {offsets:?}: {code:?}"));
         Some(code.unwrap_or(codes::NONE))
     }
 }

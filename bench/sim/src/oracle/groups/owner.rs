@@ -20,8 +20,8 @@ impl Owners {
         findings: &mut Findings,
     ) {
         let (generation, who) = (to.generation, to.who());
-        let told = self.0.entry(generation).or_default();
-        for (other, theirs) in told.iter() {
+        let response = self.0.entry(generation).or_default();
+        for (other, theirs) in response.iter() {
             if other == who && theirs != partitions {
                 let what = format!(
                     "{who} of {group} had {theirs:?} in generation {generation} and has {partitions:?} now"
@@ -36,7 +36,7 @@ impl Owners {
                 findings.report(Promise::OneOwner, what);
             }
         }
-        told.insert(who.to_string(), partitions.to_vec());
+        response.insert(who.to_string(), partitions.to_vec());
         while self.0.len() > GENERATIONS_KEPT {
             self.0.pop_first();
         }

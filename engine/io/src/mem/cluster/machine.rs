@@ -71,7 +71,7 @@ impl ClusterMachine {
             world.process_gone(id);
             wire.process_gone(id);
         });
-        process.tell("starts");
+        process.log_event("starts");
         add_mains(&process, &self.world, mains);
         if process.is_done() {
             process.end(Exit::Done);

@@ -12,12 +12,12 @@ pub use wire::Link;
 pub(super) use wire::Place;
 
 use super::backend::MemBackend;
+use super::event_log::EventLog;
 use super::exec::{Bounds, Exec};
 use super::fate::{Fate, FaultCounts};
 use super::machine::{REBOOT_NANOS, add_mains, verdict};
 use super::process::{Exit, Process};
 use super::rng::Rng;
-use super::story::Story;
 use super::trace::{Trace, What};
 use super::wait::Sleep;
 use super::world::{MemWorld, RunReport, SCHEDULER_SALT};
@@ -34,7 +34,7 @@ const MACHINE_SALT: u64 = 1000;
 /// Where the script is; an address that is kept for examples.
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// Lines of the story for each machine.
-const STORY_LINES: usize = 400;
+const EVENT_LOG_LINES: usize = 400;
 /// How often a condition is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
@@ -49,7 +49,7 @@ struct Run {
 
 struct Inner {
     time: Rc<Cell<u64>>,
-    story: Rc<Story>,
+    event_log: Rc<EventLog>,
     wire: Rc<Wire>,
     machines: RefCell<Vec<MemWorld>>,
     run: RefCell<Option<Run>>,
@@ -76,7 +76,7 @@ impl MemCluster {
     pub fn new() -> MemCluster {
         let cluster = MemCluster(Rc::new(Inner {
             time: Rc::default(),
-            story: Rc::default(),
+            event_log: Rc::default(),
             wire: Rc::default(),
             machines: RefCell::default(),
             run: RefCell::new(None),
@@ -98,12 +98,12 @@ impl MemCluster {
         let is_taken = (0..number).any(|other| self.0.wire.ip(other) == ip);
         assert!(!is_taken, "{name}: another machine has the address {ip}");
         let known = (number as u64, name.to_owned());
-        let fate = Fate::of_machine(known, Rc::clone(&self.0.time), Rc::clone(&self.0.story));
+        let fate = Fate::of_machine(known, Rc::clone(&self.0.time), Rc::clone(&self.0.event_log));
         let place = Place { wire: Rc::clone(&self.0.wire), machine: number };
         let world = MemWorld::of(Rc::new(fate), Some(place));
         self.0.wire.join(ip, Rc::downgrade(&world.0));
         self.0.machines.borrow_mut().push(world.clone());
-        self.0.story.set_lines_max(STORY_LINES * (number + 1));
+        self.0.event_log.set_lines_max(EVENT_LOG_LINES * (number + 1));
         if let Some(run) = &*self.0.run.borrow() {
             begin(&world, number, run.seed, &run.exec.trace);
         }
@@ -172,8 +172,8 @@ impl MemCluster {
             run.exec.trace.event(What::Wire, from.number as u64, to.number as u64);
         }
         self.0
-            .story
-            .tell(self.0.time.get(), "wire", || format!("{} to {}: {link:?}", from.name(), to.name()));
+            .event_log
+            .log_event(self.0.time.get(), "wire", || format!("{} to {}: {link:?}", from.name(), to.name()));
         self.0.wire.set_link(from.number, to.number, link);
     }
 
@@ -206,7 +206,9 @@ impl MemCluster {
 
     /// Resets every open connection between two machines, in the middle of whatever they say.
     pub fn reset_connections(&self, a: &ClusterMachine, b: &ClusterMachine) {
-        self.0.story.tell(self.0.time.get(), "wire", || format!("{} and {} are reset", a.name(), b.name()));
+        self.0
+            .event_log
+            .log_event(self.0.time.get(), "wire", || format!("{} and {} are reset", a.name(), b.name()));
         self.0.wire.reset(a.number, b.number);
     }
 
@@ -235,13 +237,13 @@ impl MemCluster {
 
     /// Begins or ends to keep the story of all machines: the last events as readable lines, which name machine, process
     /// and core.
-    pub fn set_story(&self, on: bool) {
-        self.0.story.set(on);
+    pub fn set_event_log(&self, on: bool) {
+        self.0.event_log.set(on);
     }
 
     /// Takes the lines of the story.
-    pub fn take_story(&self) -> Vec<String> {
-        self.0.story.take()
+    pub fn take_event_log(&self) -> Vec<String> {
+        self.0.event_log.take()
     }
 
     /// Frees what is on the disks, for good: see [`MemWorld::scrap`].

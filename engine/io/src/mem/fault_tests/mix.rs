@@ -107,7 +107,7 @@ async fn come_what_may(backend: MemBackend) {
 }
 
 /// Three runs with power losses between; gives the traces, what is on the disk, and what happened.
-fn story_of(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
+fn run_three_times(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
     let world = world(set);
     let mut prints = Vec::new();
     for run in 0..3 {
@@ -126,12 +126,12 @@ fn story_of(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
 fn the_same_seed_and_the_same_faults_are_the_same_run() {
     for set in [disk, net, clock, cores, everything] {
         for seed in 0..2 {
-            let ((first, one), (second, other)) = (story_of(seed, set), story_of(seed, set));
+            let ((first, one), (second, other)) = (run_three_times(seed, set), run_three_times(seed, set));
             assert_eq!(first, second, "seed {seed}");
             assert_eq!(one.fired(), other.fired());
             assert_eq!(one.corruptions(), other.corruptions());
-            assert_ne!(first, story_of(seed + 100, set).0);
-            assert_ne!(first, story_of(seed, |_| {}).0, "the faults were there");
+            assert_ne!(first, run_three_times(seed + 100, set).0);
+            assert_ne!(first, run_three_times(seed, |_| {}).0, "the faults were there");
         }
     }
 }
@@ -140,7 +140,7 @@ fn the_same_seed_and_the_same_faults_are_the_same_run() {
 /// seed that somebody wrote down has changed with it.
 #[test]
 fn every_build_runs_a_mix_alike() {
-    let (prints, world) = story_of(7, everything);
+    let (prints, world) = run_three_times(7, everything);
     let mut counts = world.fired();
     // It is newer than the number, and off here.
     assert_eq!(counts.remove("broken_send"), Some(0));
@@ -152,7 +152,7 @@ fn every_build_runs_a_mix_alike() {
 fn a_mix_of_everything_fires_everything() {
     let mut sum = crate::mem::FaultCounts::new();
     for seed in 0..12 {
-        for (name, count) in story_of(seed, everything).1.fired() {
+        for (name, count) in run_three_times(seed, everything).1.fired() {
             *sum.entry(name).or_default() += count;
         }
     }
@@ -194,8 +194,8 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
     let failed = |set: fn(&mut Faults)| {
         let world = world(set);
         filled(&world, "/f", 1);
-        let told = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
-        let list = std::sync::Arc::clone(&told);
+        let shared = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+        let list = std::sync::Arc::clone(&shared);
         run(&world, 7, move |backend| async move {
             let file = open(&backend, "/f").await;
             for n in 0..100 {
@@ -204,7 +204,7 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
                 }
             }
         });
-        told.lock().unwrap().clone()
+        shared.lock().unwrap().clone()
     };
     let alone = failed(|faults| faults.disk.read_error = often());
     let beside = failed(|faults| {
@@ -220,7 +220,7 @@ fn one_fault_more_does_not_move_the_draws_of_another() {
 #[test]
 fn the_story_tells_what_happened_and_changes_nothing() {
     let world = world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).into());
-    world.set_story(true);
+    world.set_event_log(true);
     let main = |backend: MemBackend| async move {
         let file = backend.open(Path::new("/log"), Access::DURABLE).await.unwrap();
         let _ = write(&backend, &file, 2, 1, Durability::Durable).await;
@@ -231,34 +231,34 @@ fn the_story_tells_what_happened_and_changes_nothing() {
         far.unwrap().read(BytesMut::with_capacity(1)).await.0.unwrap();
     };
     run(&world, 1, main);
-    let told = world.last_run();
+    let shared = world.last_run();
     world.crash(1);
-    let story = world.take_story();
-    let has = |parts: &[&str]| story.iter().any(|line| parts.iter().all(|part| line.contains(part)));
-    assert!(has(&["core 0", "/log", "write 4096 at 8192", "durable"]), "{story:#?}");
-    assert!(has(&["/log", "failed"]) && has(&["FAULT flush_error", "/log"]), "{story:#?}");
-    assert!(has(&["connection 1", "sends 4 bytes"]) && has(&["connection 1", "reads"]), "{story:#?}");
-    assert!(has(&["CRASH"]) && world.take_story().is_empty());
+    let event_log = world.take_event_log();
+    let has = |parts: &[&str]| event_log.iter().any(|line| parts.iter().all(|part| line.contains(part)));
+    assert!(has(&["core 0", "/log", "write 4096 at 8192", "durable"]), "{event_log:#?}");
+    assert!(has(&["/log", "failed"]) && has(&["FAULT flush_error", "/log"]), "{event_log:#?}");
+    assert!(has(&["connection 1", "sends 4 bytes"]) && has(&["connection 1", "reads"]), "{event_log:#?}");
+    assert!(has(&["CRASH"]) && world.take_event_log().is_empty());
 
     let silent = super::world(|faults| faults.disk.flush_error = ALWAYS.at_most(1).into());
     run(&silent, 1, main);
-    assert_eq!(told, silent.last_run());
-    assert!(silent.take_story().is_empty());
+    assert_eq!(shared, silent.last_run());
+    assert!(silent.take_event_log().is_empty());
 }
 
 #[test]
 fn the_story_keeps_the_last_four_hundred_lines() {
     let world = MemWorld::new();
-    world.set_story(true);
+    world.set_event_log(true);
     run(&world, 1, |backend| async move {
         let file = open(&backend, "/f").await;
         for n in 0..500 {
             write(&backend, &file, n, 1, Durability::Durable).await.unwrap();
         }
     });
-    let story = world.take_story();
-    assert_eq!(story.len(), 400);
-    assert!(story[398].contains(&format!("at {}", 499 * BLOCK)), "{}", story[398]);
+    let event_log = world.take_event_log();
+    assert_eq!(event_log.len(), 400);
+    assert!(event_log[398].contains(&format!("at {}", 499 * BLOCK)), "{}", event_log[398]);
 }
 
 #[test]

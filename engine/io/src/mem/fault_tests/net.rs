@@ -42,7 +42,7 @@ pub(in crate::mem) async fn receive(stream: &MemStream, len: usize) -> io::Resul
     Ok(buf.to_vec())
 }
 
-async fn hears_nothing(backend: &MemBackend, stream: &MemStream) -> bool {
+async fn receives_nothing(backend: &MemBackend, stream: &MemStream) -> bool {
     timeout(backend, Duration::from_secs(3600), receive(stream, 1)).await.is_err()
 }
 
@@ -96,13 +96,13 @@ fn a_broken_send_arrives_in_part_and_resets_both_ends() {
     for seed in 0..10 {
         let world = net(|net| net.broken_send = ALWAYS.at_most(1));
         let arrived = Arc::new(Mutex::new(Vec::new()));
-        let told = Arc::clone(&arrived);
+        let shared = Arc::clone(&arrived);
         run(&world, seed, |backend| async move {
             let (near, far) = pair(&backend).await;
             assert_eq!(kind(send(&near, FRAME).await), Some(io::ErrorKind::ConnectionReset));
             let error = loop {
                 match receive(&far, 1).await {
-                    Ok(byte) => told.lock().unwrap().extend(byte),
+                    Ok(byte) => shared.lock().unwrap().extend(byte),
                     Err(e) => break e.kind(),
                 }
             };
@@ -154,7 +154,7 @@ fn a_one_way_cut_brings_nothing_until_it_heals() {
         send(&far, b"heard").await.unwrap();
         assert_eq!(receive(&near, 5).await.unwrap(), b"heard");
         near.shutdown(std::net::Shutdown::Write).unwrap();
-        assert!(hears_nothing(&backend, &far).await, "neither bytes nor the end");
+        assert!(receives_nothing(&backend, &far).await, "neither bytes nor the end");
         backend.world().set_faults(Faults::default());
         assert_eq!(receive(&far, 100).await.unwrap(), b"held back");
     });
@@ -170,16 +170,16 @@ fn a_black_hole_takes_bytes_until_the_buffers_are_full_and_tells_nobody() {
         send(&far, b"y").await.unwrap();
         let near = std::rc::Rc::new(near);
         let (taken, writer) = (std::rc::Rc::new(std::cell::Cell::new(0)), near.clone());
-        let told = taken.clone();
+        let shared = taken.clone();
         drop(backend.spawn(async move {
             let chunk = Bytes::from(vec![7; 16 * 1024]);
             while writer.write(vec![chunk.clone()]).await.0.is_ok() {
-                told.set(told.get() + chunk.len());
+                shared.set(shared.get() + chunk.len());
             }
         }));
-        assert!(hears_nothing(&backend, &far).await);
+        assert!(receives_nothing(&backend, &far).await);
         assert!((200_000..300_000).contains(&taken.get()), "{} bytes went into the hole", taken.get());
-        assert!(hears_nothing(&backend, &near).await);
+        assert!(receives_nothing(&backend, &near).await);
         backend.world().set_faults(Faults::default());
         assert_eq!(receive(&near, 1).await.unwrap(), b"y");
         assert_eq!(receive(&far, 5).await.unwrap(), b"x\x07\x07\x07\x07");
@@ -195,7 +195,7 @@ fn in_a_black_hole_nobody_learns_that_the_peer_is_gone() {
         send(&near, b"x").await.unwrap();
         drop(far);
         send(&near, b"to nobody").await.unwrap();
-        assert!(hears_nothing(&backend, &near).await);
+        assert!(receives_nothing(&backend, &near).await);
         backend.world().set_faults(Faults::default());
         assert!(send(&near, b"now it is known").await.is_err());
     });
@@ -208,9 +208,9 @@ fn a_dead_connection_stays_dead_after_the_healing() {
         let (near, far) = pair(&backend).await;
         send(&near, b"x").await.unwrap();
         backend.world().set_faults(Faults::default());
-        assert!(hears_nothing(&backend, &far).await);
+        assert!(receives_nothing(&backend, &far).await);
         send(&far, b"y").await.unwrap();
-        assert!(hears_nothing(&backend, &near).await);
+        assert!(receives_nothing(&backend, &near).await);
     });
     assert_eq!(world.fired()["dead"], 1);
 }
@@ -247,7 +247,7 @@ fn connects_are_refused_or_lost_by_chance() {
 }
 
 /// How many of 40 connections to this port come to harm.
-fn harmed(net: impl Fn(&mut NetFaults)) -> usize {
+fn connections_reset(net: impl Fn(&mut NetFaults)) -> usize {
     let world = super::world(|faults| {
         faults.net.reset = ALWAYS;
         net(&mut faults.net);
@@ -274,10 +274,10 @@ fn harmed(net: impl Fn(&mut NetFaults)) -> usize {
 
 #[test]
 fn connections_draw_their_luck_when_they_are_made_and_ports_can_be_spared() {
-    assert!((8..32).contains(&harmed(|net| net.hit_per_million = 500_000)));
-    assert_eq!(harmed(|net| net.hit_per_million = 0), 0);
+    assert!((8..32).contains(&connections_reset(|net| net.hit_per_million = 500_000)));
+    assert_eq!(connections_reset(|net| net.hit_per_million = 0), 0);
     let on = |port: u16| {
-        harmed(move |net| {
+        connections_reset(move |net| {
             net.hit_per_million = 1_000_000;
             net.ports = vec![port];
         })

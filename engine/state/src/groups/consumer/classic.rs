@@ -2,9 +2,9 @@
 //! wait for nobody and assign nothing: their generation is their epoch, and a heartbeat sends them to join again when there is
 //! something to give up or to take. When only they are left, the group is theirs again.
 
-use super::embedded::Given;
+use super::embedded::EmbeddedAssignment;
 use super::kept::{CONSUMER, found, named};
-use super::member::{Member, Waiting, said};
+use super::member::{Member, Waiting, embedded_subscription};
 use super::wanted::Wanted;
 use super::{ConsumerGroup, next};
 use crate::groups::coordinator::Effect;
@@ -23,9 +23,10 @@ impl ConsumerGroup {
         request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
-        let said = said(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
-        let said =
-            said.ok_or_else(|| inconsistent("the group's members are consumers, and this one is not"))?;
+        let subscription =
+            embedded_subscription(&request.protocols).filter(|_| request.protocol_type == CONSUMER);
+        let subscription = subscription
+            .ok_or_else(|| inconsistent("the group's members are consumers, and this one is not"))?;
         let others =
             || self.members.iter().filter(|(id, _)| ***id != *request.member).map(|(_, member)| member);
         if !request.protocols.iter().any(|protocol| others().all(|member| member.knows(&protocol.name))) {
@@ -58,11 +59,11 @@ impl ConsumerGroup {
         (member.session_ms, member.rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
         (member.client_id, member.client_host) = (request.client_id.into(), request.client_host.into());
         (member.is_away, member.assignor, member.classic) = (false, None, Some(owned(request.protocols)));
-        if self.want(turn.topics, &id, Wanted::new(said.topics, None)) || is_new {
+        if self.want(turn.topics, &id, Wanted::new(subscription.topics, None)) || is_new {
             self.epoch = next(self.epoch);
         }
-        let owned = Some(found(&said.owned, turn.topics));
-        self.wait(turn, &id, Waiting { call, epoch: self.epoch, owned, tells_all: true });
+        let owned = Some(found(&subscription.owned, turn.topics));
+        self.wait(turn, &id, Waiting { call, epoch: self.epoch, owned, sends_assignment: true });
         Ok(())
     }
 
@@ -98,7 +99,7 @@ impl ConsumerGroup {
         let synced = Synced {
             protocol_type: CONSUMER.into(),
             protocol: request.protocol.as_deref().unwrap_or_default().into(),
-            assignment: Given::write(&named(member.assigned.keys(), turn.topics), &[]),
+            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), turn.topics), &[]),
         };
         turn.out.push(Effect::Synced(call, Ok(synced)));
         Ok(())
@@ -140,7 +141,7 @@ impl ConsumerGroup {
         let calls = self.members.values_mut().filter_map(|member| member.waiting.take());
         calls.for_each(|waiting| turn.refuse(waiting.call, true, rebalancing()));
         let member = |(id, member): (&str, &Member)| {
-            let assignment = Given::write(&named(member.assigned.keys(), turn.topics), &[]);
+            let assignment = EmbeddedAssignment::write(&named(member.assigned.keys(), turn.topics), &[]);
             member.stored(id, assignment, member.classic.clone().unwrap_or_default())
         };
         Generation {

@@ -1,7 +1,7 @@
 //! A group as it stands, for people and tools: in the words of this protocol, and in those of the classic one.
 
 use super::ConsumerGroup;
-use super::embedded::{Given, Said};
+use super::embedded::{EmbeddedAssignment, EmbeddedSubscription};
 use super::kept::{CONSUMER, named};
 use super::member::Member;
 use super::share::by_topic;
@@ -56,8 +56,8 @@ impl ConsumerGroup {
             instance: member.instance.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            metadata: Said::write(member.wanted.names.iter(), &[]),
-            assignment: Given::write(&named(member.assigned.keys(), topics), &[]),
+            metadata: EmbeddedSubscription::write(member.wanted.names.iter(), &[]),
+            assignment: EmbeddedAssignment::write(&named(member.assigned.keys(), topics), &[]),
         };
         GroupDescription {
             status: self.status().as_classic(),

@@ -9,7 +9,7 @@ pub(super) type Named = Vec<(Box<str>, Vec<PartitionNumber>)>;
 
 /// What a member says.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct EmbeddedSubscription {
     pub(super) topics: Vec<Box<str>>,
     /// For its assignor.
     pub(super) more: Bytes,
@@ -19,7 +19,7 @@ pub(super) struct Said {
 
 /// What a member gets.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct EmbeddedAssignment {
     pub(super) partitions: Named,
     /// From its assignor.
     pub(super) more: Bytes,
@@ -28,16 +28,16 @@ pub(super) struct Given {
 /// The first version with the partitions that a member has.
 const WITH_OWNED: i16 = 1;
 
-impl Said {
+impl EmbeddedSubscription {
     /// As a member wrote it; `None` for anything else.
-    pub(super) fn read(bytes: &[u8]) -> Option<Said> {
+    pub(super) fn read(bytes: &[u8]) -> Option<EmbeddedSubscription> {
         let mut reader = Reader(bytes);
         let version = reader.i16()?;
         let count = reader.i32()?;
         let topics = (0..count).map(|_| reader.text()).collect::<Option<_>>()?;
         let more = reader.blob()?;
         let owned = if version >= WITH_OWNED { reader.named()? } else { Named::new() };
-        Some(Said { topics, more, owned })
+        Some(EmbeddedSubscription { topics, more, owned })
     }
 
     /// In version 0, which everybody reads.
@@ -51,15 +51,15 @@ impl Said {
     }
 }
 
-impl Given {
+impl EmbeddedAssignment {
     /// As an assignor wrote it; `None` for anything else. No bytes are no partitions.
-    pub(super) fn read(bytes: &[u8]) -> Option<Given> {
+    pub(super) fn read(bytes: &[u8]) -> Option<EmbeddedAssignment> {
         if bytes.is_empty() {
-            return Some(Given::default());
+            return Some(EmbeddedAssignment::default());
         }
         let mut reader = Reader(bytes);
         reader.i16()?;
-        Some(Given { partitions: reader.named()?, more: reader.blob()? })
+        Some(EmbeddedAssignment { partitions: reader.named()?, more: reader.blob()? })
     }
 
     /// In version 0, which everybody reads.
@@ -141,25 +141,36 @@ mod tests {
     #[test]
     fn what_kafkas_clients_write_is_read_and_nothing_else() {
         // Version 3 of a cooperative consumer: topics, null, owned, a generation, a rack.
-        let mut said =
+        let mut subscription =
             b"\0\x03\0\0\0\x02\0\x01b\0\x01a\xff\xff\xff\xff\0\0\0\x01\0\x01a\0\0\0\x02\0\0\0\0\0\0\0\x05"
                 .to_vec();
-        let read = Said::read(&said).expect("it is one");
+        let read = EmbeddedSubscription::read(&subscription).expect("it is one");
         assert_eq!(read.topics, ["b".into(), "a".into()]);
         assert_eq!(read.owned, [("a".into(), vec![PartitionNumber(0), PartitionNumber(5)])]);
-        (0..said.len()).for_each(|cut| assert_eq!(Said::read(&said[..cut]), None, "{cut}"));
-        said.extend(b"\0\0\0\x07\xff\xff");
-        assert_eq!(Said::read(&said), Some(read), "what newer versions add is passed over");
-        assert_eq!(Said::read(b"\0\0\x7f\xff\xff\xff"), None, "no length is believed");
+        (0..subscription.len())
+            .for_each(|cut| assert_eq!(EmbeddedSubscription::read(&subscription[..cut]), None, "{cut}"));
+        subscription.extend(b"\0\0\0\x07\xff\xff");
+        assert_eq!(
+            EmbeddedSubscription::read(&subscription),
+            Some(read),
+            "what newer versions add is passed over"
+        );
+        assert_eq!(EmbeddedSubscription::read(b"\0\0\x7f\xff\xff\xff"), None, "no length is believed");
     }
 
     #[test]
     fn what_is_written_comes_back() {
         let named: Named = vec![("orders".into(), vec![PartitionNumber(3)]), ("x".into(), vec![])];
-        let given = Given::read(&Given::write(&named, b"more")).expect("its own bytes");
-        assert_eq!((given.partitions, &given.more[..]), (named, &b"more"[..]));
-        let said = Said::read(&Said::write(["a".into(), "b".into()].iter(), &[])).expect("its own bytes");
-        assert_eq!(said, Said { topics: vec!["a".into(), "b".into()], ..Said::default() });
-        assert_eq!(Given::read(&[]), Some(Given::default()));
+        let assignment =
+            EmbeddedAssignment::read(&EmbeddedAssignment::write(&named, b"more")).expect("its own bytes");
+        assert_eq!((assignment.partitions, &assignment.more[..]), (named, &b"more"[..]));
+        let subscription =
+            EmbeddedSubscription::read(&EmbeddedSubscription::write(["a".into(), "b".into()].iter(), &[]))
+                .expect("its own bytes");
+        assert_eq!(
+            subscription,
+            EmbeddedSubscription { topics: vec!["a".into(), "b".into()], ..EmbeddedSubscription::default() }
+        );
+        assert_eq!(EmbeddedAssignment::read(&[]), Some(EmbeddedAssignment::default()));
     }
 }

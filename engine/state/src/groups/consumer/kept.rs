@@ -5,8 +5,8 @@
 
 use super::ConsumerGroup;
 use super::assignor::Assignor;
-use super::embedded::{Given, Named, Said};
-use super::member::{Held, Member, said};
+use super::embedded::{EmbeddedAssignment, EmbeddedSubscription, Named};
+use super::member::{Held, Member, embedded_subscription};
 use super::patterns::MatchBudget;
 use super::share::{Place, Share, by_topic};
 use super::target::Next;
@@ -38,11 +38,11 @@ impl ConsumerGroup {
             let beyond: Share = before.filter(|place| !target.contains(*place)).copied().collect();
             let beyond = match beyond.is_empty() {
                 true => Bytes::new(),
-                false => Given::write(&named(beyond.iter(), turn.topics), &[]),
+                false => EmbeddedAssignment::write(&named(beyond.iter(), turn.topics), &[]),
             };
-            let assignment = Given::write(&named(target.iter(), turn.topics), &beyond);
-            let said = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
-            member.stored(id, assignment, said)
+            let assignment = EmbeddedAssignment::write(&named(target.iter(), turn.topics), &beyond);
+            let subscription = member.classic.clone().unwrap_or_else(|| protocols(member, &common));
+            member.stored(id, assignment, subscription)
         };
         Generation {
             number: next.epoch,
@@ -74,16 +74,20 @@ impl ConsumerGroup {
         let mut group = ConsumerGroup::new(generation.number, true);
         group.assignor = Assignor::of_name(&generation.protocol).unwrap_or_default();
         for kept in &generation.members {
-            let (said, given) = (said(&kept.protocols)?, Given::read(&kept.assignment)?);
+            let (subscription, assignment) =
+                (embedded_subscription(&kept.protocols)?, EmbeddedAssignment::read(&kept.assignment)?);
             // An assignor of the clients' own has something to say that nobody here understands.
-            if !(given.more.is_empty() || is_of_consumers(generation)) {
+            if !(assignment.more.is_empty() || is_of_consumers(generation)) {
                 return None;
             }
             let is_own = is_of_consumers(generation) && &*kept.protocols[0].name == CONSUMER;
-            let (assignor, pattern) = if is_own { wish(&said.more) } else { (None, None) };
-            let target = found(&given.partitions, topics);
-            let beyond =
-                if is_of_consumers(generation) { Given::read(&given.more)?.partitions } else { said.owned };
+            let (assignor, pattern) = if is_own { wish(&subscription.more) } else { (None, None) };
+            let target = found(&assignment.partitions, topics);
+            let beyond = if is_of_consumers(generation) {
+                EmbeddedAssignment::read(&assignment.more)?.partitions
+            } else {
+                subscription.owned
+            };
             let beyond = found(&beyond, topics).into_iter().filter(|place| !target.contains(place));
             let member = Member {
                 instance: kept.instance.clone(),
@@ -107,7 +111,7 @@ impl ConsumerGroup {
             };
             group.hold(member.holds());
             group.put(kept.id.clone(), member);
-            group.want(topics, &kept.id, Wanted::new(said.topics, pattern.as_deref()));
+            group.want(topics, &kept.id, Wanted::new(subscription.topics, pattern.as_deref()));
         }
         group.seen = topics.version();
         group.match_patterns(topics, matching, now);
@@ -126,10 +130,13 @@ impl ConsumerGroup {
 fn protocols(member: &Member, common: &[Box<str>]) -> Vec<Protocol> {
     let mut wish = vec![member.assignor.map_or(0, |assignor| 1 + assignor as u8)];
     wish.extend(member.wanted.pattern.as_deref().unwrap_or_default().bytes());
-    let own = Protocol { name: CONSUMER.into(), metadata: Said::write(member.wanted.names.iter(), &wish) };
-    let said = Said::write(member.wanted.names.iter(), &[]);
+    let own = Protocol {
+        name: CONSUMER.into(),
+        metadata: EmbeddedSubscription::write(member.wanted.names.iter(), &wish),
+    };
+    let subscription = EmbeddedSubscription::write(member.wanted.names.iter(), &[]);
     let others = common.iter().filter(|name| &***name != CONSUMER);
-    let others = others.map(|name| Protocol { name: name.clone(), metadata: said.clone() });
+    let others = others.map(|name| Protocol { name: name.clone(), metadata: subscription.clone() });
     std::iter::once(own).chain(others).collect()
 }
 

@@ -2,7 +2,7 @@
 //! from one to the other by itself, a step with each heartbeat.
 
 use super::assignor::Assignor;
-use super::embedded::Said;
+use super::embedded::EmbeddedSubscription;
 use super::share::{Place, Share};
 use super::wanted::Wanted;
 use crate::groups::member::{Call, millis};
@@ -59,7 +59,7 @@ pub(super) struct Waiting {
     /// What the member says it has.
     pub(super) owned: Option<Share>,
     /// Whether it is told its partitions even if they are the same.
-    pub(super) tells_all: bool,
+    pub(super) sends_assignment: bool,
 }
 
 impl Member {
@@ -115,16 +115,16 @@ impl Member {
             + self.client_host.len()
             + self.instance.as_ref().map_or(0, |name| 2 * name.len());
         let places = 32 * (self.target.len() + 2 * (self.assigned.len() + self.revoking.len()));
-        (names + places) as u64 + self.said_bytes()
+        (names + places) as u64 + self.subscription_bytes()
     }
 
     /// The same of what it has said.
-    pub(super) fn said_bytes(&self) -> u64 {
+    pub(super) fn subscription_bytes(&self) -> u64 {
         self.wanted.bytes + self.classic.iter().flatten().map(Protocol::bytes).sum::<u64>()
     }
 }
 
 /// What a member of the classic protocol says; that is the same in all protocols that it names.
-pub(super) fn said(protocols: &[Protocol]) -> Option<Said> {
-    Said::read(&protocols.first()?.metadata)
+pub(super) fn embedded_subscription(protocols: &[Protocol]) -> Option<EmbeddedSubscription> {
+    EmbeddedSubscription::read(&protocols.first()?.metadata)
 }

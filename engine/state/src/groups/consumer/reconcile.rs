@@ -28,7 +28,7 @@ impl ConsumerGroup {
             member: id.into(),
             epoch: member.epoch,
             heartbeat_interval_ms: if member.is_complete() { turn.heartbeat_ms } else { turn.wait_ms },
-            assigned: (waiting.tells_all || is_changed).then(|| by_topic(member.assigned.keys())),
+            assigned: (waiting.sends_assignment || is_changed).then(|| by_topic(member.assigned.keys())),
         };
         turn.out.push(Effect::HeartbeatResponse(waiting.call, Ok(response)));
     }

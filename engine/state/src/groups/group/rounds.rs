@@ -36,7 +36,7 @@ impl Group {
             self.leader = id.clone();
         }
         let member = Member::new(id.clone(), request, call, turn.now.plus(NEW_MEMBER_MS));
-        if let Some(instance) = &member.told.instance {
+        if let Some(instance) = &member.durable.instance {
             self.statics.insert(instance.clone(), id.clone());
         }
         self.members.insert(id, member);
@@ -68,8 +68,8 @@ impl Group {
         let may_skip = request.may_skip_assignment;
         member.update(request);
         member.renew(turn.now);
-        member.told.id = id.clone();
-        let instance = member.told.instance.clone().expect("only static members are replaced");
+        member.durable.id = id.clone();
+        let instance = member.durable.instance.clone().expect("only static members are replaced");
         self.statics.insert(instance, id.clone());
         self.members.insert(id.clone(), member);
         if self.phase == Phase::Stable && self.choose_protocol() == self.protocol {
@@ -88,7 +88,7 @@ impl Group {
         if let Some(call) = member.syncing {
             turn.synced(call, Err(unknown_member()));
         }
-        if let Some(instance) = &member.told.instance {
+        if let Some(instance) = &member.durable.instance {
             self.statics.remove(instance);
         }
         if *self.leader == *id {
@@ -125,7 +125,7 @@ impl Group {
     fn complete(&mut self, turn: &mut Turn<'_>) {
         let is_late = |member: &&Member| member.joining.is_none() && !member.is_static();
         let late: Vec<_> =
-            self.members.values().filter(is_late).map(|member| member.told.id.clone()).collect();
+            self.members.values().filter(is_late).map(|member| member.durable.id.clone()).collect();
         late.iter().for_each(|id| self.remove(turn, id));
         if self.members.is_empty() {
             self.end(turn);
@@ -138,7 +138,7 @@ impl Group {
                 self.phase = Phase::Preparing { until, first: None };
                 return;
             };
-            self.leader = leader.told.id.clone();
+            self.leader = leader.durable.id.clone();
         }
         self.generation = next(self.generation);
         self.protocol = self.choose_protocol();
@@ -146,9 +146,9 @@ impl Group {
         self.sync_until = Some(turn.now.plus(self.rebalance_timeout()));
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
-            (member.is_new, member.owes_sync, member.told.assignment) = (false, true, Bytes::new());
+            (member.is_new, member.owes_sync, member.durable.assignment) = (false, true, Bytes::new());
             member.renew(turn.now);
-            calls.extend(member.joining.take().map(|call| (call, member.told.id.clone())));
+            calls.extend(member.joining.take().map(|call| (call, member.durable.id.clone())));
         }
         for (call, id) in calls {
             turn.joined(call, Ok(Join::Joined(self.joined(&id, &self.leader, false))));
@@ -170,8 +170,8 @@ impl Group {
     pub(super) fn assign(&mut self, turn: &mut Turn<'_>, assignments: Vec<(String, Bytes)>) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
-            let assignment = assignments.remove(&*member.told.id).unwrap_or_default();
-            member.told.assignment = Bytes::copy_from_slice(&assignment);
+            let assignment = assignments.remove(&*member.durable.id).unwrap_or_default();
+            member.durable.assignment = Bytes::copy_from_slice(&assignment);
         }
         self.phase = Phase::Completing { assigned: true };
         let (bytes, max) = (self.bytes(), turn.settings.group_bytes_max);
@@ -197,7 +197,7 @@ impl Group {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
-            members: self.members.values().map(|member| member.told.clone()).collect(),
+            members: self.members.values().map(|member| member.durable.clone()).collect(),
         };
         if generation.bytes() > GROUP_STORED_WHOLE_BYTES_MAX {
             let chosen = &generation.protocol;
@@ -211,7 +211,7 @@ impl Group {
     /// The newest generation, without those who joined since: they do that again, and may not know their ids yet.
     pub(crate) fn settled(&self, since: UnixMillis) -> Generation {
         let mut generation = self.to_store(since);
-        generation.members.retain(|told| !self.members[&told.id].is_new);
+        generation.members.retain(|durable| !self.members[&durable.id].is_new);
         generation
     }
 
@@ -275,11 +275,11 @@ impl Group {
         let mut calls = Vec::new();
         for member in self.members.values_mut() {
             if result.is_err() {
-                member.told.assignment = Bytes::new();
+                member.durable.assignment = Bytes::new();
             }
             if let Some(call) = member.syncing.take() {
                 member.renew(turn.now);
-                calls.push((call, member.told.assignment.clone()));
+                calls.push((call, member.durable.assignment.clone()));
             }
         }
         for (call, assignment) in calls {
@@ -302,7 +302,7 @@ impl Group {
         }
         if self.sync_until.is_some_and(|until| until <= now) {
             let owing = self.members.values().filter(|member| member.owes_sync);
-            let owing: Vec<_> = owing.map(|member| member.told.id.clone()).collect();
+            let owing: Vec<_> = owing.map(|member| member.durable.id.clone()).collect();
             owing.iter().for_each(|id| self.remove(turn, id));
             self.prepare(turn);
         }
@@ -340,7 +340,7 @@ impl Group {
 
     /// The longest time that a member may take to join again.
     fn rebalance_timeout(&self) -> Duration {
-        let longest = self.members.values().map(|member| member.told.rebalance_timeout_ms).max();
+        let longest = self.members.values().map(|member| member.durable.rebalance_timeout_ms).max();
         millis(longest.unwrap_or(0))
     }
 
@@ -350,14 +350,14 @@ impl Group {
         let first = self.members.values().next().expect("an empty group chooses nothing");
         let known_to_all = |name: &str| self.members.values().all(|member| member.knows(name));
         let common: Vec<&str> = first
-            .told
+            .durable
             .protocols
             .iter()
             .map(|protocol| &*protocol.name)
             .filter(|name| known_to_all(name))
             .collect();
         for member in self.members.values() {
-            let names = member.told.protocols.iter().map(|protocol| &*protocol.name);
+            let names = member.durable.protocols.iter().map(|protocol| &*protocol.name);
             let vote = names.into_iter().find(|name| common.contains(name));
             *votes.entry(vote.expect("nobody joins without a common protocol")).or_default() += 1;
         }

@@ -40,7 +40,7 @@ struct Ring {
     node: Node,
     clients: Vec<Client>,
     /// By generation: who was told which partitions. A static member is known by its name.
-    told: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
+    durable: BTreeMap<i32, BTreeMap<String, Vec<u8>>>,
     /// Makes every assignment another one.
     turn: u8,
 }
@@ -55,7 +55,7 @@ impl Ring {
         Ring {
             node: Node::with(quick()),
             clients: (0..5).map(client).collect(),
-            told: BTreeMap::new(),
+            durable: BTreeMap::new(),
             turn: 0,
         }
     }
@@ -138,13 +138,13 @@ impl Ring {
     fn check_told(&mut self, number: usize, generation: i32, assignment: &Bytes) {
         let client = &self.clients[number];
         let who = client.instance.clone().unwrap_or_else(|| client.id.clone());
-        let told = self.told.entry(generation).or_default();
-        if let Some(before) = told.insert(who, assignment.to_vec()) {
+        let durable = self.durable.entry(generation).or_default();
+        if let Some(before) = durable.insert(who, assignment.to_vec()) {
             assert_eq!(before, assignment.to_vec(), "generation {generation} has another assignment now");
         }
-        let all: Vec<u8> = told.values().flatten().copied().collect();
+        let all: Vec<u8> = durable.values().flatten().copied().collect();
         let one_reader = all.iter().collect::<BTreeSet<_>>().len() == all.len();
-        assert!(one_reader, "two members of generation {generation} read one partition: {told:?}");
+        assert!(one_reader, "two members of generation {generation} read one partition: {durable:?}");
     }
 
     fn read(&mut self, number: usize, generation: i32, chance: u8) -> State {
@@ -172,7 +172,7 @@ impl Ring {
                     offsets: Vec::new(),
                 };
                 if self.node.coordinator.check_commit(now, &request, true).is_ok() {
-                    let newest = self.told.last_key_value().map_or(0, |(newest, _)| *newest);
+                    let newest = self.durable.last_key_value().map_or(0, |(newest, _)| *newest);
                     assert!(generation >= newest, "{generation} committed though {newest} reads");
                 }
                 return State::Reading(generation);

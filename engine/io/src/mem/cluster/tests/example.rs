@@ -163,7 +163,7 @@ struct Last {
 impl Drop for Last {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("seed {}, at its end:\n{}", self.seed, self.cluster.take_story().join("\n"));
+            eprintln!("seed {}, at its end:\n{}", self.seed, self.cluster.take_event_log().join("\n"));
         }
     }
 }
@@ -172,7 +172,7 @@ impl Drop for Last {
 fn three_machines_keep_what_they_acked_and_heal() {
     for seed in 0..100 {
         let cluster = MemCluster::new();
-        cluster.set_story(true);
+        cluster.set_event_log(true);
         let (machines, shared) = (three(&cluster), cluster.clone());
         let _last = Last { seed, cluster: cluster.clone() };
         cluster

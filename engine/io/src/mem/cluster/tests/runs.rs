@@ -58,7 +58,7 @@ fn one_seed_gives_one_trace() {
 fn the_story_names_machine_process_and_core() {
     let cluster = MemCluster::new();
     let [a, b, _] = three(&cluster);
-    cluster.set_story(true);
+    cluster.set_event_log(true);
     let wire = cluster.clone();
     cluster
         .run(1, move |backend| async move {
@@ -72,7 +72,7 @@ fn the_story_names_machine_process_and_core() {
             b.cut_power();
         })
         .unwrap();
-    let story = cluster.take_story().join("\n");
+    let event_log = cluster.take_event_log().join("\n");
     for part in [
         "process a/1 is killed",
         "process a/2 starts",
@@ -80,9 +80,9 @@ fn the_story_names_machine_process_and_core() {
         "script core 0",
         "b to a: Link { cut: true",
     ] {
-        assert!(story.contains(part), "no {part} in\n{story}");
+        assert!(event_log.contains(part), "no {part} in\n{event_log}");
     }
-    let crash = story.lines().find(|line| line.contains("CRASH")).unwrap();
+    let crash = event_log.lines().find(|line| line.contains("CRASH")).unwrap();
     assert!(crash.contains(" b "), "{crash}");
 }
 
@@ -153,10 +153,10 @@ fn disks_and_time_go_on_in_the_next_run() {
     let mut walls = Vec::new();
     for seed in 0..2 {
         let (machine, wall) = (a.clone(), Rc::new(Cell::new(0)));
-        let told = Rc::clone(&wall);
+        let shared = Rc::clone(&wall);
         cluster
             .run(seed, move |backend| async move {
-                told.set(backend.wall_ms());
+                shared.set(backend.wall_ms());
                 let main = move |backend: MemBackend| async move {
                     assert_eq!(backend.list_dir(Path::new("/")).await.unwrap().len() as u64, seed);
                     super::open(&backend, &format!("/f{seed}")).await;

@@ -108,7 +108,7 @@ fn a_group_and_all_groups_have_their_bounds() {
     let grows = ConsumerHeartbeat { topics: Some(long), ..lives("m3", 5) };
     assert_eq!(node.refused(grows), Code::GroupFull);
     for group in ["h", "i"] {
-        node.told(ConsumerHeartbeat { group: group.into(), ..joins("a") });
+        node.durable(ConsumerHeartbeat { group: group.into(), ..joins("a") });
     }
     assert_eq!(node.refused(ConsumerHeartbeat { group: "j".into(), ..joins("a") }), Code::LimitReached);
 }

@@ -57,7 +57,7 @@ fn what_no_member_may_ask_is_refused() {
 fn a_member_without_an_id_is_given_one() {
     let mut node = Node::new();
     Topics::of(&mut node, &[("orders", 1)]);
-    let response = node.told(joins(""));
+    let response = node.durable(joins(""));
     assert_eq!((response.member.len(), response.epoch), (36, 2));
     assert_eq!(node.step(lives(&response.member, 2)), (2, None));
 }
@@ -123,11 +123,11 @@ fn topics_that_grow_come_and_go_are_shared_anew() {
     assert_eq!(node.step(lives("a", 2)), (3, Some(vec![0, 1, 2])));
     topics.create(&mut node, "mail", 1);
     node.pass(1_000);
-    assert_eq!(node.told(lives("a", 3)).assigned.expect("another topic").len(), 2);
+    assert_eq!(node.durable(lives("a", 3)).assigned.expect("another topic").len(), 2);
     let only = topics.places("mail", &[0]);
     topics.delete(&mut node, "orders");
     node.pass(1_000);
-    assert_eq!(node.told(lives("a", 4)).assigned, Some(only), "a topic that is gone is given up");
+    assert_eq!(node.durable(lives("a", 4)).assigned, Some(only), "a topic that is gone is given up");
 }
 
 #[test]
@@ -137,15 +137,15 @@ fn an_expression_finds_whole_names_also_of_topics_that_come_later() {
     let by_pattern =
         |pattern: &str| ConsumerHeartbeat { topics: None, pattern: Some(pattern.into()), ..joins("a") };
     let of = |response: HeartbeatResponse| response.assigned.map_or(0, |assigned| assigned.len());
-    assert_eq!(of(node.told(by_pattern("order"))), 0, "a part of a name is none");
-    assert_eq!(of(node.told(by_pattern("orders|mail"))), 2);
-    assert_eq!(of(node.told(by_pattern(r"^orders.*"))), 2);
+    assert_eq!(of(node.durable(by_pattern("order"))), 0, "a part of a name is none");
+    assert_eq!(of(node.durable(by_pattern("orders|mail"))), 2);
+    assert_eq!(of(node.durable(by_pattern(r"^orders.*"))), 2);
     topics.create(&mut node, "orders-us", 1);
     node.pass(1_000);
     let epoch = node.consumers().epoch;
-    assert_eq!(of(node.told(lives("a", epoch))), 3);
+    assert_eq!(of(node.durable(lives("a", epoch))), 3);
     let none = ConsumerHeartbeat { topics: Some(vec!["mail".into()]), ..by_pattern("") };
-    assert_eq!(node.told(none).assigned, Some(topics.places("mail", &[0])), "an empty one is none");
+    assert_eq!(node.durable(none).assigned, Some(topics.places("mail", &[0])), "an empty one is none");
 }
 
 #[test]
@@ -252,11 +252,11 @@ fn a_new_coordinator_lets_everybody_keep_what_he_has() {
 fn heartbeats_are_seldom_where_there_are_many_members_and_frequent_for_who_waits() {
     let mut node = Node::with(Settings { members_max: 5_000, ..settings() });
     Topics::of(&mut node, &[("orders", 2)]);
-    assert_eq!(node.told(joins("a")).heartbeat_interval_ms, 1_000);
-    assert_eq!(node.told(joins("b")).heartbeat_interval_ms, 200, "one will be free soon");
+    assert_eq!(node.durable(joins("a")).heartbeat_interval_ms, 1_000);
+    assert_eq!(node.durable(joins("b")).heartbeat_interval_ms, 200, "one will be free soon");
     node.is_slow = true;
     for number in 0..2_600 {
         node.beat(joins(&format!("m{number}")));
     }
-    assert_eq!(node.told(lives("a", 2)).heartbeat_interval_ms, 5_000);
+    assert_eq!(node.durable(lives("a", 2)).heartbeat_interval_ms, 5_000);
 }

@@ -1,7 +1,7 @@
 //! Groups that go from the classic protocol to the newer one and back while they run.
 
 use super::rig::*;
-use crate::groups::consumer::tests_of_classic::{given, said};
+use crate::groups::consumer::tests_of_classic::{given, subscription_bytes};
 use crate::groups::tests::node::*;
 use crate::groups::*;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use flumen_model::Code;
 /// A classic member that has these partitions of `orders`.
 fn classic(member: &str, has: &[u32]) -> JoinGroup {
     JoinGroup {
-        protocols: vec![Protocol { name: "range".into(), metadata: said(&["orders"], has) }],
+        protocols: vec![Protocol { name: "range".into(), metadata: subscription_bytes(&["orders"], has) }],
         ..consumer(member)
     }
 }

@@ -43,7 +43,7 @@ fn patterns_have_the_syntax_of_re2() {
         let topics = Topics::of(&mut node, &all.map(|name| (name, 1)));
         let mut expected: Assigned = expected.iter().flat_map(|name| topics.places(name, &[0])).collect();
         expected.sort();
-        assert_eq!(node.told(by_pattern(pattern)).assigned, Some(expected), "{pattern}");
+        assert_eq!(node.durable(by_pattern(pattern)).assigned, Some(expected), "{pattern}");
     }
     for invalid in
         [r"\1", r"\", "[a", "[b-a]", "(?=a)", "(?<!a)>", r"\p{Alpha}", "[[:nope:]]", "a{2,1}", r"\xZ", "*"]
@@ -68,12 +68,12 @@ fn a_list_of_thousands_of_names_is_matched_in_slices_and_survives_a_restart() {
 
     node.restart(settings());
     let again = ConsumerHeartbeat { owned: response.assigned.clone(), ..lives("a", response.epoch) };
-    assert_eq!(node.told(again).assigned, None, "nothing is revoked while the pattern is matched again");
+    assert_eq!(node.durable(again).assigned, None, "nothing is revoked while the pattern is matched again");
     topics.create(&mut node, &names[1], 1);
     for _ in 0..3 {
         node.pass(1_000);
         let epoch = node.consumers().members[0].epoch;
-        node.told(lives("a", epoch));
+        node.durable(lives("a", epoch));
     }
     assert_eq!(node.consumers().members[0].assigned.len(), 31);
 }

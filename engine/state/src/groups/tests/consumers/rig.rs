@@ -102,7 +102,7 @@ impl Node {
         self.response[&call].clone()
     }
 
-    pub(super) fn told(&mut self, request: ConsumerHeartbeat) -> HeartbeatResponse {
+    pub(super) fn durable(&mut self, request: ConsumerHeartbeat) -> HeartbeatResponse {
         self.response(request).expect("it is not refused")
     }
 
@@ -112,7 +112,7 @@ impl Node {
 
     /// A member's epoch and its partitions of the first topic it has, when it is told.
     pub(super) fn step(&mut self, request: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
-        let response = self.told(request);
+        let response = self.durable(request);
         (response.epoch, response.assigned.map(numbers))
     }
 

@@ -21,11 +21,11 @@ struct Client {
     epoch: i32,
     reads: Places,
     /// Told, and not done yet: it commits first, and takes its time.
-    told: Option<Places>,
+    durable: Option<Places>,
     /// Its heartbeat, and whether the answer will come.
     waits: Option<Call>,
     /// Its next heartbeat says everything.
-    tells_all: bool,
+    sends_assignment: bool,
     /// Its next heartbeat says what it has.
     says_owned: bool,
     wish: u8,
@@ -81,10 +81,10 @@ impl Ring {
             }
             return;
         }
-        if let Some(told) = self.clients[number].told.take() {
+        if let Some(durable) = self.clients[number].durable.take() {
             self.commit(number);
             let client = &mut self.clients[number];
-            (client.reads, client.says_owned) = (told, true);
+            (client.reads, client.says_owned) = (durable, true);
             self.check();
             return;
         }
@@ -94,7 +94,7 @@ impl Ring {
             1 | 2 => self.leave(number, chance),
             3 => {
                 let client = &mut self.clients[number];
-                (client.wish, client.tells_all) = (chance / 24, true);
+                (client.wish, client.sends_assignment) = (chance / 24, true);
                 self.say(number);
             }
             4..8 => self.commit(number),
@@ -105,19 +105,19 @@ impl Ring {
     fn hear(&mut self, number: usize, response: HeartbeatResponse) {
         let client = &mut self.clients[number];
         (client.waits, client.epoch) = (None, response.epoch);
-        (client.tells_all, client.says_owned) = (false, false);
+        (client.sends_assignment, client.says_owned) = (false, false);
         if let Some(assigned) = response.assigned.map(apart) {
-            client.told = (assigned != client.reads).then_some(assigned);
+            client.durable = (assigned != client.reads).then_some(assigned);
         }
     }
 
     fn refused(&mut self, number: usize, code: Code) {
         let client = &mut self.clients[number];
-        (client.waits, client.tells_all) = (None, true);
+        (client.waits, client.sends_assignment) = (None, true);
         match code {
             Code::UnknownMember | Code::FencedMemberEpoch => {
                 (client.epoch, client.reads) = (0, Places::new());
-                client.told = None;
+                client.durable = None;
             }
             // A client's end; somebody starts it again.
             Code::UnreleasedInstance | Code::FencedInstance => self.begin(number),
@@ -128,7 +128,7 @@ impl Ring {
 
     fn say(&mut self, number: usize) {
         let client = &self.clients[number];
-        let tells_all = client.tells_all || client.epoch == 0;
+        let sends_assignment = client.sends_assignment || client.epoch == 0;
         let (topics, pattern) = match client.wish % 4 {
             0 => (vec!["orders".into()], ""),
             1 => (vec!["mail".into()], ""),
@@ -137,11 +137,11 @@ impl Ring {
         };
         let request = ConsumerHeartbeat {
             instance: client.instance.clone(),
-            rebalance_timeout_ms: tells_all.then_some(20_000),
-            topics: tells_all.then_some(topics),
-            pattern: tells_all.then(|| pattern.into()),
-            assignor: (tells_all && client.wish > 7).then(|| "range".into()),
-            owned: (tells_all || client.says_owned).then(|| together(&client.reads)),
+            rebalance_timeout_ms: sends_assignment.then_some(20_000),
+            topics: sends_assignment.then_some(topics),
+            pattern: sends_assignment.then(|| pattern.into()),
+            assignor: (sends_assignment && client.wish > 7).then(|| "range".into()),
+            owned: (sends_assignment || client.says_owned).then(|| together(&client.reads)),
             ..lives(&client.id, client.epoch)
         };
         self.clients[number].waits = Some(self.node.beat(request));
@@ -247,7 +247,7 @@ impl Ring {
 
     fn settle(&mut self) {
         for number in (0..CLIENTS).cycle().take(8 * CLIENTS) {
-            if self.clients[number].waits.is_none() && self.clients[number].told.is_none() {
+            if self.clients[number].waits.is_none() && self.clients[number].durable.is_none() {
                 self.say(number);
             }
             self.node.pass(1);
@@ -259,7 +259,7 @@ impl Ring {
 impl Client {
     /// The connection breaks, and the answer with it.
     fn lose(&mut self) {
-        self.tells_all |= self.waits.take().is_some();
+        self.sends_assignment |= self.waits.take().is_some();
     }
 }
 

@@ -7,46 +7,46 @@ const LINES_MAX: usize = 80;
 
 /// A story.
 #[derive(Debug, Default)]
-pub struct Story {
-    listens: bool,
-    aloud: bool,
+pub struct EventLog {
+    is_enabled: bool,
+    verbose: bool,
     lines: VecDeque<String>,
 }
 
-impl Story {
+impl EventLog {
     /// Nobody listens.
-    pub fn silent() -> Story {
-        Story::default()
+    pub fn silent() -> EventLog {
+        EventLog::default()
     }
 
     /// Keeps the last lines.
-    pub fn kept() -> Story {
-        Story { listens: true, ..Story::default() }
+    pub fn kept() -> EventLog {
+        EventLog { is_enabled: true, ..EventLog::default() }
     }
 
     /// Keeps the last lines, and prints all of them.
-    pub fn aloud() -> Story {
-        Story { listens: true, aloud: true, ..Story::default() }
+    pub fn verbose() -> EventLog {
+        EventLog { is_enabled: true, verbose: true, ..EventLog::default() }
     }
 
     /// Whether anybody listens.
-    pub fn listens(&self) -> bool {
-        self.listens
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     /// Whether everything is printed.
-    pub fn is_aloud(&self) -> bool {
-        self.aloud
+    pub fn is_verbose(&self) -> bool {
+        self.verbose
     }
 
     /// Something happened at a moment, in nanoseconds.
     #[allow(clippy::print_stdout)]
-    pub fn say(&mut self, now: u64, what: impl FnOnce() -> String) {
-        if !self.listens {
+    pub fn log(&mut self, now: u64, what: impl FnOnce() -> String) {
+        if !self.is_enabled {
             return;
         }
         let line = format!("{:>11.6} s  {}", now as f64 / 1e9, what());
-        if self.aloud {
+        if self.verbose {
             println!("{line}");
         }
         if self.lines.len() == LINES_MAX {

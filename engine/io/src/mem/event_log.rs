@@ -10,27 +10,27 @@ const LINES_MAX: usize = 400;
 
 /// The last lines.
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct EventLog {
     on: Cell<bool>,
     lines_max: Cell<usize>,
     lines: RefCell<VecDeque<String>>,
 }
 
-impl Default for Story {
-    fn default() -> Story {
-        Story { on: Cell::new(false), lines_max: Cell::new(LINES_MAX), lines: RefCell::default() }
+impl Default for EventLog {
+    fn default() -> EventLog {
+        EventLog { on: Cell::new(false), lines_max: Cell::new(LINES_MAX), lines: RefCell::default() }
     }
 }
 
-impl Story {
+impl EventLog {
     pub(super) fn set_lines_max(&self, lines: usize) {
         self.lines_max.set(lines);
     }
 
     /// Adds a line, if anybody wants one.
-    pub(super) fn tell<T: Display>(&self, now: u64, who: &str, what: impl FnOnce() -> T) {
+    pub(super) fn log_event<T: Display>(&self, now: u64, actor: &str, what: impl FnOnce() -> T) {
         if self.on.get() {
-            self.add(now, who.to_owned(), what());
+            self.add(now, actor.to_owned(), what());
         }
     }
 
@@ -43,8 +43,8 @@ impl Story {
     }
 
     /// Adds a line about what somebody did, at a simulated time in nanoseconds.
-    pub(super) fn add(&self, now: u64, who: String, what: impl Display) {
-        let line = format!("{:>6}.{:09} {who:<8} {what}", now / 1_000_000_000, now % 1_000_000_000);
+    pub(super) fn add(&self, now: u64, actor: String, what: impl Display) {
+        let line = format!("{:>6}.{:09} {actor:<8} {what}", now / 1_000_000_000, now % 1_000_000_000);
         let mut lines = self.lines.borrow_mut();
         if lines.len() >= self.lines_max.get() {
             lines.pop_front();

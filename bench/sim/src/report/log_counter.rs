@@ -11,12 +11,12 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 thread_local! {
     static WAYS: RefCell<Stats> = RefCell::new(Stats::default());
-    static ALOUD: Cell<bool> = const { Cell::new(false) };
+    static VERBOSE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs something and counts what is logged meanwhile; prints it too when somebody wants to hear everything.
-pub(crate) fn counted<T>(aloud: bool, run: impl FnOnce() -> T) -> (T, Stats) {
-    ALOUD.set(aloud);
+pub(crate) fn counted<T>(verbose: bool, run: impl FnOnce() -> T) -> (T, Stats) {
+    VERBOSE.set(verbose);
     WAYS.with(|ways| *ways.borrow_mut() = Stats::default());
     let result = tracing::subscriber::with_default(Counter, run);
     (result, WAYS.with(|ways| ways.take()))
@@ -39,19 +39,19 @@ impl Subscriber for Counter {
 
     #[allow(clippy::print_stdout)]
     fn event(&self, event: &Event<'_>) {
-        let mut sentence = Sentence::default();
-        event.record(&mut sentence);
-        if ALOUD.get() {
-            println!("         node  {}{}", sentence.message, sentence.fields);
+        let mut line = LogLine::default();
+        event.record(&mut line);
+        if VERBOSE.get() {
+            println!("         node  {}{}", line.message, line.fields);
         }
         WAYS.with(|ways| {
             let mut ways = ways.borrow_mut();
             if event.metadata().target() == WAYS_TARGET {
-                return ways.count(&format!("way: {}", sentence.message), 1);
+                return ways.count(&format!("way: {}", line.message), 1);
             }
-            ways.count(&format!("log: {}", sentence.message), 1);
-            for found in sentence.found {
-                ways.count(&format!("log: {}, {found}", sentence.message), 1);
+            ways.count(&format!("log: {}", line.message), 1);
+            for found in line.found {
+                ways.count(&format!("log: {}, {found}", line.message), 1);
             }
         });
     }
@@ -63,7 +63,7 @@ impl Subscriber for Counter {
 
 /// A sentence, and which of its counts and marks are set.
 #[derive(Default)]
-struct Sentence {
+struct LogLine {
     message: String,
     /// All that it says beside that, for whoever listens.
     fields: String,
@@ -73,7 +73,7 @@ struct Sentence {
 /// Fields that tell one way from another.
 const MARKS: [&str; 3] = ["torn", "damage", "frames"];
 
-impl Sentence {
+impl LogLine {
     fn note(&mut self, field: &Field, is_set: bool) {
         if is_set && MARKS.contains(&field.name()) {
             self.found.push(field.name());
@@ -81,11 +81,11 @@ impl Sentence {
     }
 }
 
-impl Visit for Sentence {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            name if ALOUD.get() => write!(self.fields, " {name}={value:?}"),
+            name if VERBOSE.get() => write!(self.fields, " {name}={value:?}"),
             _ => Ok(()),
         };
     }
