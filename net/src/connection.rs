@@ -44,7 +44,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) followed: RefCell<Option<Vec<FollowedTopic>>>,
     /// Queues of which somebody has records over this connection, whose number is no other's.
     pub(crate) acquired_from: RefCell<BTreeSet<RaftGroupId>>,
-    pub(crate) line: u64,
+    pub(crate) id: u64,
     /// Whether it has said that it reads under a name.
     pub(crate) is_reader: Cell<bool>,
     /// What a backup is fetching, and where its records end.
@@ -79,7 +79,7 @@ impl<B: IoBackend> Connection<B> {
         version: u16,
         client_id: String,
     ) -> Rc<Connection<B>> {
-        let (now, line) = (shard.backend().now(), shard.backend().entropy());
+        let (now, id) = (shard.backend().now(), shard.backend().entropy());
         Rc::new(Connection {
             shard,
             router,
@@ -91,7 +91,7 @@ impl<B: IoBackend> Connection<B> {
             subscriptions: RefCell::default(),
             followed: RefCell::default(),
             acquired_from: RefCell::default(),
-            line,
+            id,
             is_reader: Cell::new(false),
             copied: Cell::new(Some(Default::default())),
             writable: Notify::new(),

@@ -107,7 +107,7 @@ impl<B: IoBackend> Connection<B> {
 
     pub(crate) async fn readers(self: &Rc<Self>, request: ReadersRequest) -> Result<ReadersReply> {
         let registration =
-            NoteReader { subscription: request.subscription, reader: self.line, is_there: request.is_reader };
+            NoteReader { subscription: request.subscription, reader: self.id, is_there: request.is_reader };
         if registration.is_there {
             check_name("subscription", &registration.subscription)?;
         }

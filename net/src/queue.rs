@@ -45,7 +45,7 @@ impl<B: IoBackend> Connection<B> {
         if raft_groups.len() < asked {
             wait = wait.min(SHARED_WAIT_MAX);
         }
-        let holder = Holder { member: Member(request.worker), line: self.line };
+        let holder = Holder { member: Member(request.worker), connection: self.id };
         let bounds = (request.records_max, (request.bytes_max as usize).min(ORDINARY_BATCH_BYTES_MAX));
         let result =
             self.router.acquire_at(place, raft_groups, holder, bounds, wait, self.ended.notified()).await;
@@ -105,7 +105,7 @@ impl<B: IoBackend> Connection<B> {
         drop(self.shard.backend().spawn(async move {
             for raft_group in acquired_from {
                 // If it does not get through, their time is over soon.
-                let _ = this.call_leader(raft_group, LeaveQueue { raft_group, line: this.line }).await;
+                let _ = this.call_leader(raft_group, LeaveQueue { raft_group, connection: this.id }).await;
             }
         }));
     }

@@ -4,13 +4,13 @@
 //! client's protocol; `FORMAT.md` has what nodes say.
 #![forbid(unsafe_code)]
 
+mod channels;
 mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod hearsay;
 mod isr;
 mod leaders;
-mod lines;
 mod nodes;
 mod parcel;
 mod queue;
@@ -22,10 +22,10 @@ mod router;
 mod service;
 mod share;
 
+pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use fetching::{FetchBounds, Ticket, only};
 pub use isr::{OutOfSync, OutOfSyncReport};
 pub use leaders::{Leaders, Witness};
-pub use lines::{Ends, Lines, weave};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 pub use request::{

@@ -65,7 +65,7 @@ pub struct LeaveQueue {
     /// The partition.
     pub raft_group: RaftGroupId,
     /// The line, as in [`Holder`].
-    pub line: u64,
+    pub connection: u64,
 }
 
 /// Asks how many records of queues are where; answered with the first offset that is not settled, too.

@@ -262,19 +262,19 @@ mod tests {
     }
 
     /// The partitions' numbers in the order in which they are served.
-    fn line(session: &Session) -> Vec<i32> {
+    fn fetch_order(session: &Session) -> Vec<i32> {
         let (topics, places) = session.wanted();
         let numbers = topics.iter().flat_map(|requested| &requested.partitions).map(|part| part.number);
-        let mut line: Vec<_> = places.into_iter().zip(numbers).collect();
-        line.sort_unstable();
-        line.into_iter().map(|(_, number)| number).collect()
+        let mut fetch_order: Vec<_> = places.into_iter().zip(numbers).collect();
+        fetch_order.sort_unstable();
+        fetch_order.into_iter().map(|(_, number)| number).collect()
     }
 
     #[test]
     fn who_brought_records_goes_to_the_end_of_the_line_and_nobody_else_loses_his_place() {
         let parts = [("b", 2, 0), ("a", 0, 0), ("a", 1, 0), ("a", 3, 0)];
         let mut session = Session::begin(9, VERSION, &request(&parts, &[]));
-        assert_eq!(line(&session), [2, 0, 1, 3], "as they were named");
+        assert_eq!(fetch_order(&session), [2, 0, 1, 3], "as they were named");
         let records = |of: &'static [i32]| {
             move |number: i32| match of.contains(&number) {
                 true => PartAnswer { records: vec![Bytes::from_static(b"batch")], ..at(5) },
@@ -283,25 +283,25 @@ mod tests {
         };
         told(&mut session, |_| at(5));
         assert_eq!(told(&mut session, records(&[0, 3])), [0, 3], "records are always new");
-        assert_eq!(line(&session), [2, 1, 0, 3]);
+        assert_eq!(fetch_order(&session), [2, 1, 0, 3]);
         told(&mut session, records(&[1]));
-        assert_eq!(line(&session), [2, 0, 3, 1]);
+        assert_eq!(fetch_order(&session), [2, 0, 3, 1]);
         // A client that has enough of a partition for now forgets it, and names it again later.
         session.go_on(9, 1, VERSION, &request(&[], &[("b", 2)])).unwrap();
         session.go_on(9, 2, VERSION, &request(&[("b", 2, 7), ("a", 0, 8)], &[])).unwrap();
-        assert_eq!(line(&session), [0, 3, 1, 2]);
+        assert_eq!(fetch_order(&session), [0, 3, 1, 2]);
     }
 
     #[test]
     fn three_that_share_room_for_two_are_served_alike() {
         let mut session = Session::begin(9, VERSION, &request(&[("a", 0, 0), ("a", 1, 0), ("a", 2, 0)], &[]));
         for next in [[2, 0, 1], [1, 2, 0], [0, 1, 2]] {
-            let served = line(&session)[..2].to_vec();
+            let served = fetch_order(&session)[..2].to_vec();
             told(&mut session, |number| match served.contains(&number) {
                 true => PartAnswer { records: vec![Bytes::from_static(b"batch")], ..at(5) },
                 false => at(5),
             });
-            assert_eq!(line(&session), next);
+            assert_eq!(fetch_order(&session), next);
         }
     }
 }

@@ -50,7 +50,7 @@ impl ShareSessions {
         &mut self,
         request: &ShareRequest,
         is_fetch: bool,
-        line: impl FnOnce() -> u64,
+        connection_id: impl FnOnce() -> u64,
     ) -> Coded<ShareSession> {
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         if !is_name(&request.group) || !is_name(&request.member) {
@@ -72,7 +72,7 @@ impl ShareSessions {
             (_, Some(_)) => {}
         }
         let known = self.all.remove(&key).inspect(|session| self.bytes -= session.bytes());
-        let mut session = known.unwrap_or_else(|| ShareSession::new(&request.member, line()));
+        let mut session = known.unwrap_or_else(|| ShareSession::new(&request.member, connection_id()));
         session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
         if request.epoch == BEGINS {
             session.partitions.clear();
@@ -101,11 +101,11 @@ impl ShareSessions {
 }
 
 impl ShareSession {
-    fn new(member: &str, line: u64) -> ShareSession {
+    fn new(member: &str, connection_id: u64) -> ShareSession {
         // Only this process ever sees the number.
         let member = Member(BuildHasherDefault::<DefaultHasher>::new().hash_one(member));
         ShareSession {
-            holder: Holder { member, line },
+            holder: Holder { member, connection: connection_id },
             next_epoch: BEGINS,
             partitions: BTreeSet::new(),
             started: BTreeSet::new(),

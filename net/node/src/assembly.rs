@@ -10,9 +10,9 @@ use crate::queues::run_queues;
 use crate::report::report_if_wanted;
 use crate::retention::RetentionTask;
 use crate::stalls::Stalls;
-use crate::word::{Lines, Word};
+use crate::word::{Channels, Word};
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
-use flumen_cores::{Ends, HandOver, Router, weave};
+use flumen_cores::{ChannelEnds, HandOver, Router, create_channels};
 use flumen_engine::Shard;
 use flumen_engine::control::Follow;
 use flumen_io::local::{LocalQueue, timeout};
@@ -75,27 +75,32 @@ pub fn mains<M: Machine>(
     handle: Arc<Handle>,
 ) -> Vec<Main<M::Backend>> {
     let common = Common { config, cores, observer, handle, open: Arc::default(), recovered: Arc::default() };
-    let mains = weave(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
+    let mains = create_channels(machine, cores).into_iter().map(|ends| -> Main<M::Backend> {
         let common = common.clone();
         Box::new(move |backend| Box::pin(run_core(backend, common, ends)))
     });
     mains.collect()
 }
 
-async fn run_core<B: IoBackend>(backend: B, common: Common, ends: Ends<B, Word<B::Parts>>) {
-    let (router, lines) = ends.connect(&backend);
+async fn run_core<B: IoBackend>(backend: B, common: Common, ends: ChannelEnds<B, Word<B::Parts>>) {
+    let (router, channels) = ends.connect(&backend);
     // Not the host's number: other nodes may run on the same machine.
     match router.core() {
-        0 => first_core(&backend, &common, &router, &lines).await,
-        _ => other_core(&backend, &common, &router, &lines).await,
+        0 => first_core(&backend, &common, &router, &channels).await,
+        _ => other_core(&backend, &common, &router, &channels).await,
     }
-    lines.close().await;
+    channels.close().await;
 }
 
-async fn first_core<B: IoBackend>(backend: &B, common: &Common, router: &Rc<Router<B>>, lines: &Lines<B>) {
-    if let Err(error) = serve(backend, common, router, lines).await {
+async fn first_core<B: IoBackend>(
+    backend: &B,
+    common: &Common,
+    router: &Rc<Router<B>>,
+    channels: &Channels<B>,
+) {
+    if let Err(error) = serve(backend, common, router, channels).await {
         common.observer.failed(error);
-        lines.say_to_others(|| Word::Stop);
+        channels.broadcast(|| Word::Stop);
     }
 }
 
@@ -103,34 +108,34 @@ async fn serve<B: IoBackend>(
     backend: &B,
     common: &Common,
     router: &Rc<Router<B>>,
-    lines: &Lines<B>,
+    channels: &Channels<B>,
 ) -> Result<()> {
     let observer = &common.observer;
     let lock = take(backend, &common.config).await?;
     ports::try_all(backend, &common.config, common.cores).await?;
     let found =
         open_taken(backend, &common.config, lock, |done, total| observer.formatting(done, total)).await?;
-    let membership = Membership::take(backend, common, found.superblock, lines).await?;
+    let membership = Membership::take(backend, common, found.superblock, channels).await?;
     let superblock = membership.superblock().clone();
     observer.recovering(0, superblock.shards.into());
-    lines.say_to_others(|| Word::Open(Box::new(superblock.clone())));
+    channels.broadcast(|| Word::Open(Box::new(superblock.clone())));
     let stalls =
-        Rc::new(Stalls::open(backend, common, &superblock, router, lines, membership.peers()).await?);
+        Rc::new(Stalls::open(backend, common, &superblock, router, channels, membership.peers()).await?);
     let control = stalls.control().clone();
-    let retention = RetentionTask::load(common, &control, router, lines, found.is_new).await;
+    let retention = RetentionTask::load(common, &control, router, channels, found.is_new).await;
     let wishes = control.control_or_refuse()?.wishes().clone();
     drop(backend.spawn(carry_wishes(backend.clone(), router.clone(), wishes)));
-    control.control_or_refuse()?.connect(inboxes(backend, &superblock, &stalls, router, lines));
-    drop(backend.spawn(listen(stalls.clone(), lines.clone())));
-    let mut beginning = pin!(membership.begin(backend, common, &control, router, lines));
+    control.control_or_refuse()?.connect(inboxes(backend, &superblock, &stalls, router, channels));
+    drop(backend.spawn(listen(stalls.clone(), channels.clone())));
+    let mut beginning = pin!(membership.begin(backend, common, &control, router, channels));
     let begun = match common.config.cluster {
         Some(_) => timeout(backend, BEGINS_WITHIN, &mut beginning).await.ok().transpose()?,
         None => Some((&mut beginning).await?),
     };
 
     let listener = Rc::new(ports::listen(backend, common.config.native).await?);
-    let (way, to) = (router.clone(), lines.clone());
-    let send = move |shard, handoff| to.say(way.core_of(shard), Word::Serve(shard, handoff));
+    let (way, to) = (router.clone(), channels.clone());
+    let send = move |shard, handoff| to.send(way.core_of(shard), Word::Serve(shard, handoff));
     let acceptor = Acceptor::new(control.clone(), superblock.shards, common.open.clone(), send);
     let handle = common.handle.clone();
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
@@ -142,7 +147,7 @@ async fn serve<B: IoBackend>(
     }
     drop(backend.spawn(retention.run()));
     drop(backend.spawn(run_queues(backend.clone(), router.clone(), control.clone(), common.handle.clone())));
-    let doors = open_doors(backend, common, &superblock, &control, lines).await?;
+    let doors = open_doors(backend, common, &superblock, &control, channels).await?;
     let kafka = doors.as_ref().map(Doors::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, common, &control, &listening).await;
@@ -162,16 +167,16 @@ async fn serve<B: IoBackend>(
     membership.close();
     listener.close();
     doors.iter().for_each(Doors::close);
-    lines.say_to_others(|| Word::Stop);
+    channels.broadcast(|| Word::Stop);
     stalls.close().await;
-    lines.alone().await;
+    channels.wait_for_others_to_close().await;
     drop(found.lock);
     Ok(())
 }
 
 /// Takes in what is said to the first core.
-async fn listen<B: IoBackend>(stalls: Rc<Stalls<B>>, lines: Lines<B>) {
-    while let Some(word) = lines.hear().await {
+async fn listen<B: IoBackend>(stalls: Rc<Stalls<B>>, channels: Channels<B>) {
+    while let Some(word) = channels.receive().await {
         stalls.take(word);
     }
 }
@@ -182,15 +187,15 @@ fn inboxes<B: IoBackend>(
     superblock: &Superblock,
     stalls: &Stalls<B>,
     router: &Router<B>,
-    lines: &Lines<B>,
+    channels: &Channels<B>,
 ) -> Vec<LocalQueue<Follow>> {
     let inbox = |id: ShardId| {
         stalls.inbox(id).cloned().unwrap_or_else(|| {
-            let (core, lines, queue) = (router.core_of(id), lines.clone(), LocalQueue::unbounded());
+            let (core, channels, queue) = (router.core_of(id), channels.clone(), LocalQueue::unbounded());
             let news = queue.clone();
             drop(backend.spawn(async move {
                 while let Some(follow) = news.pop().await {
-                    lines.say(core, Word::Follow(id, follow));
+                    channels.send(core, Word::Follow(id, follow));
                 }
             }));
             queue
@@ -205,7 +210,7 @@ async fn open_doors<B: IoBackend>(
     common: &Common,
     superblock: &Superblock,
     control: &Rc<Shard<B>>,
-    lines: &Lines<B>,
+    channels: &Channels<B>,
 ) -> Result<Option<Doors<B>>> {
     let Some(config) = &common.config.kafka else { return Ok(None) };
     let data = common.config.data.display().to_string();
@@ -213,11 +218,16 @@ async fn open_doors<B: IoBackend>(
     let doors = Doors::open(backend, config, common.cores, superblock, data).await;
     let doors = doors.map_err(|error| Error::new(Code::Busy, error.message))?;
     let handle = common.handle.clone();
-    doors.accept(control, common, lines, move || handle.is_stopped());
+    doors.accept(control, common, channels, move || handle.is_stopped());
     Ok(Some(doors))
 }
 
-async fn other_core<B: IoBackend>(backend: &B, common: &Common, router: &Rc<Router<B>>, lines: &Lines<B>) {
+async fn other_core<B: IoBackend>(
+    backend: &B,
+    common: &Common,
+    router: &Rc<Router<B>>,
+    channels: &Channels<B>,
+) {
     let beating = Rc::new(Cell::new(true));
     let shards = Rc::new(RefCell::new(Vec::new()));
     drop(backend.spawn(beat(
@@ -228,13 +238,13 @@ async fn other_core<B: IoBackend>(backend: &B, common: &Common, router: &Rc<Rout
         shards.clone(),
     )));
     let mut stalls: Option<Stalls<B>> = None;
-    while let Some(word) = lines.hear().await {
+    while let Some(word) = channels.receive().await {
         match (word, &stalls) {
             (Word::Stop, _) => break,
             (Word::Open(superblock), _) => {
                 let cluster = common.config.cluster.as_ref();
                 let peers = cluster.map(|cluster| Rc::new(PeerSide::new(cluster, &superblock)));
-                match Stalls::open(backend, common, &superblock, router, lines, peers).await {
+                match Stalls::open(backend, common, &superblock, router, channels, peers).await {
                     Ok(opened) => {
                         *shards.borrow_mut() = opened.shards();
                         stalls = Some(opened);

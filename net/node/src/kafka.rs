@@ -4,7 +4,7 @@
 use crate::assembly::Common;
 use crate::cluster::cluster_id;
 use crate::ports;
-use crate::word::{Lines, Word};
+use crate::word::{Channels, Word};
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
@@ -27,9 +27,13 @@ pub(crate) struct KafkaSide<B: IoBackend> {
 
 impl<B: IoBackend> KafkaSide<B> {
     /// Begins to speak for a core that has `shard` among its own.
-    pub(crate) fn begin(shard: &Rc<Shard<B>>, router: &Rc<Router<B>>, lines: &Lines<B>) -> KafkaSide<B> {
-        let (backend, lines) = (shard.backend(), lines.clone());
-        let pass_on = move |core, arrival| lines.say(core, Word::ServeKafka(arrival));
+    pub(crate) fn begin(
+        shard: &Rc<Shard<B>>,
+        router: &Rc<Router<B>>,
+        channels: &Channels<B>,
+    ) -> KafkaSide<B> {
+        let (backend, channels) = (shard.backend(), channels.clone());
+        let pass_on = move |core, arrival| channels.send(core, Word::ServeKafka(arrival));
         let server = Server::new(router.clone(), shard.clone(), pass_on);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
         drop(backend.spawn(server.clone().run(incoming.clone())));
@@ -108,14 +112,14 @@ impl<B: IoBackend> Doors<B> {
         &self,
         shard: &Rc<Shard<B>>,
         common: &Common,
-        lines: &Lines<B>,
+        channels: &Channels<B>,
         closing: impl Fn() -> bool + Clone + 'static,
     ) {
         let cores = common.cores;
         for Door { listener, setup, core } in &self.doors {
-            let (lines, core) = (lines.clone(), *core);
+            let (channels, core) = (channels.clone(), *core);
             let send = move |count: usize, arrival| {
-                lines.say(core.unwrap_or(count % cores), Word::ServeKafka(arrival));
+                channels.send(core.unwrap_or(count % cores), Word::ServeKafka(arrival));
             };
             let (shard, listener, setup) = (shard.clone(), listener.clone(), setup.clone());
             let backend = shard.backend().clone();

@@ -7,7 +7,7 @@ use crate::cluster::{self, ClusterConfig, identity, reached};
 use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerSide, keep_members, open_door};
 use crate::replace::give_numbers;
-use crate::word::Lines;
+use crate::word::Channels;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{
@@ -54,7 +54,7 @@ impl<B: IoBackend> Membership<B> {
         backend: &B,
         common: &Common,
         superblock: Superblock,
-        lines: &Lines<B>,
+        channels: &Channels<B>,
     ) -> Result<Membership<B>> {
         let Some(cluster) = &common.config.cluster else {
             if let Some(member) = &superblock.member {
@@ -70,7 +70,7 @@ impl<B: IoBackend> Membership<B> {
         let peers = Rc::new(PeerSide::new(cluster, &superblock));
         // Those who know this node from before call at once.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
-        let door = open_door(backend, common, cluster, peers.roster(), lines).await?;
+        let door = open_door(backend, common, cluster, peers.roster(), channels).await?;
         common.observer.waiting_for_peers();
         let is_over = || common.handle.is_stopped();
         let superblock = cluster::join(backend, &common.config, cluster, &peers, superblock, is_over).await?;
@@ -100,7 +100,7 @@ impl<B: IoBackend> Membership<B> {
         common: &Common,
         control: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
-        lines: &Lines<B>,
+        channels: &Channels<B>,
     ) -> Result<()> {
         let Superblock { directory_id, shards, .. } = self.superblock;
         let Some(place) = &self.cluster else {
@@ -115,7 +115,7 @@ impl<B: IoBackend> Membership<B> {
             common.clone(),
             (superblock.clone(), place.peers.clone()),
             Rc::downgrade(control),
-            lines.clone(),
+            channels.clone(),
         );
         drop(backend.spawn(keep));
         let shard = Rc::downgrade(control);

@@ -5,7 +5,7 @@ use crate::addresses::Discovered;
 use crate::assembly::Common;
 use crate::cluster::{ClusterConfig, identity};
 use crate::join::{Listed, Roll};
-use crate::word::{Lines, Word};
+use crate::word::{Channels, Word};
 use bytes::Bytes;
 use flumen_cores::{GroupImage, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
@@ -258,11 +258,11 @@ pub(crate) async fn open_door<B: IoBackend>(
     common: &Common,
     cluster: &ClusterConfig,
     roster: &Rc<Roster>,
-    lines: &Lines<B>,
+    channels: &Channels<B>,
 ) -> Result<Rc<Door<B>>> {
-    let (cores, to) = (common.cores, lines.clone());
+    let (cores, to) = (common.cores, channels.clone());
     let send = move |handoff: Handoff<B::Parts>| {
-        to.say(usize::from(handoff.shard.0) % cores, Word::ServePeer(handoff));
+        to.send(usize::from(handoff.shard.0) % cores, Word::ServePeer(handoff));
     };
     let door = Door::open(backend.clone(), roster.clone(), cluster.listen, send).await?;
     drop(backend.spawn(door.clone().run()));
@@ -275,7 +275,7 @@ pub(crate) async fn keep_members<B: IoBackend>(
     common: Common,
     (superblock, peers): (Superblock, Rc<PeerSide<B>>),
     shard: Weak<Shard<B>>,
-    lines: Lines<B>,
+    channels: Channels<B>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
     let mut told = (Vec::new(), 0);
@@ -285,7 +285,7 @@ pub(crate) async fn keep_members<B: IoBackend>(
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());
         if now != told {
-            (0..common.cores).for_each(|core| lines.say(core, Word::Members(now.0.clone(), now.1)));
+            (0..common.cores).for_each(|core| channels.send(core, Word::Members(now.0.clone(), now.1)));
             told = now;
         }
         backend.sleep(LOOK_EVERY).await;

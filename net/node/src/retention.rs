@@ -4,7 +4,7 @@
 mod file;
 
 use crate::assembly::Common;
-use crate::word::{Lines, Word};
+use crate::word::{Channels, Word};
 use flumen_cores::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
@@ -30,7 +30,7 @@ pub(crate) struct RetentionTask<B: IoBackend> {
     common: Common,
     shard: Rc<Shard<B>>,
     router: Rc<Router<B>>,
-    lines: Lines<B>,
+    channels: Channels<B>,
     /// The contents of the file, and whether the last write failed.
     stored: (Vec<u8>, bool),
     logged_mismatches: Vec<Mismatch>,
@@ -44,7 +44,7 @@ impl<B: IoBackend> RetentionTask<B> {
         common: &Common,
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
-        lines: &Lines<B>,
+        channels: &Channels<B>,
         is_new_directory: bool,
     ) -> RetentionTask<B> {
         let own = Announcement::new(shard.node(), shard.topic_defaults(), shard.limits());
@@ -59,7 +59,7 @@ impl<B: IoBackend> RetentionTask<B> {
             common: common.clone(),
             shard: shard.clone(),
             router: router.clone(),
-            lines: lines.clone(),
+            channels: channels.clone(),
             stored: (Vec::new(), false),
             logged_mismatches: Vec::new(),
             logged_skews: BTreeSet::new(),
@@ -94,7 +94,7 @@ impl<B: IoBackend> RetentionTask<B> {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });
         for core in 0..self.common.cores {
-            self.lines.say(core, Word::Retention(Box::new(policy.clone())));
+            self.channels.send(core, Word::Retention(Box::new(policy.clone())));
         }
         self.log_differences();
         self.store().await;

@@ -5,7 +5,7 @@ use crate::cluster::cluster_id;
 use crate::directory::shard_spec;
 use crate::kafka::KafkaSide;
 use crate::peers::PeerSide;
-use crate::word::{Lines, Word};
+use crate::word::{Channels, Word};
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::control::Follow;
 use flumen_engine::{Shard, ShardConfig};
@@ -48,7 +48,7 @@ impl<B: IoBackend> Stalls<B> {
         common: &Common,
         superblock: &Superblock,
         router: &Rc<Router<B>>,
-        lines: &Lines<B>,
+        channels: &Channels<B>,
         peers: Option<Rc<PeerSide<B>>>,
     ) -> Result<Stalls<B>> {
         let (router, open) = (router.clone(), common.open.clone());
@@ -57,7 +57,7 @@ impl<B: IoBackend> Stalls<B> {
         opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
         for id in mine.collect::<Vec<_>>() {
-            let stall = open_stall(backend, common, superblock, id, &opened.router, lines).await?;
+            let stall = open_stall(backend, common, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
                 peers.connect(backend, &opened.router, &stall.shard);
                 drop(backend.spawn(stall.shard.clone().run_preferred()));
@@ -77,7 +77,7 @@ impl<B: IoBackend> Stalls<B> {
         }
         if common.config.kafka.is_some() {
             let own = opened.stalls.values().next().expect("a core has a shard");
-            opened.kafka = Some(KafkaSide::begin(&own.shard, &opened.router, lines));
+            opened.kafka = Some(KafkaSide::begin(&own.shard, &opened.router, channels));
         }
         Ok(opened)
     }
@@ -157,7 +157,7 @@ async fn open_stall<B: IoBackend>(
     superblock: &Superblock,
     id: ShardId,
     router: &Rc<Router<B>>,
-    lines: &Lines<B>,
+    channels: &Channels<B>,
 ) -> Result<Stall<B>> {
     let config = ShardConfig {
         node: superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node),
@@ -194,8 +194,8 @@ async fn open_stall<B: IoBackend>(
     let (incoming, inbox) = (LocalQueue::bounded(INCOMING_MAX), LocalQueue::unbounded());
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));
-    let lines = lines.clone();
-    let report = move |report| lines.say(0, Word::Report(report));
+    let channels = channels.clone();
+    let report = move |report| channels.send(0, Word::Report(report));
     drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
     Ok(Stall { shard, server, incoming, inbox })
 }

@@ -12,7 +12,7 @@ use flumen_peers::Member;
 use std::rc::Rc;
 
 /// One core's lines to all others.
-pub(crate) type Lines<B> = Rc<flumen_cores::Lines<Word<<B as IoBackend>::Parts>>>;
+pub(crate) type Channels<B> = Rc<flumen_cores::CoreChannels<Word<<B as IoBackend>::Parts>>>;
 
 /// A word to one core.
 pub(crate) enum Word<P> {

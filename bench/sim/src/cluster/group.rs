@@ -1,7 +1,7 @@
 //! A consumer group that somebody commits to without being a member, as tools and simple consumers do. Where it stands never goes
 //! back, whoever coordinates it.
 
-use super::line::Progress;
+use super::producer::Progress;
 use super::scene::Scene;
 use super::{TOPIC, site};
 use crate::chance::Chance;

@@ -1,7 +1,7 @@
 //! Members of a consumer group: they join, share partitions out, commit and tell that they live, whichever node coordinates them.
 //! Some die without a word, leave, fall silent, or commit as who they were.
 
-use super::line::Progress;
+use super::producer::Progress;
 use super::scene::Scene;
 use super::{REQUEST_TIMEOUT, TOPIC, site};
 use crate::chance::Chance;

@@ -2,7 +2,7 @@
 //! that everybody uses. What was granted holds on every node from then on.
 
 use super::guide::Guide;
-use super::line::Progress;
+use super::producer::Progress;
 use super::scene::Scene;
 use super::{REQUEST_TIMEOUT, site};
 use crate::chance::Chance;

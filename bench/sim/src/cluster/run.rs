@@ -2,10 +2,10 @@
 
 use super::group::Committer;
 use super::judges::{Wanted, judge_copies};
-use super::line::{Line, Progress};
 use super::member::Member;
 use super::operator::Operator;
 use super::plan::ClusterPlan;
+use super::producer::{Producer, Progress};
 use super::queue::Queue;
 use super::scene::{Book, Scene};
 use super::shape::Architect;
@@ -131,12 +131,12 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], b
 /// Starts the clients that work all the time.
 fn begin_clients(scene: &Rc<Scene>) -> Vec<Rc<Progress>> {
     let backend = &scene.backend;
-    let mut lines = Vec::new();
+    let mut clients = Vec::new();
     for part in 0..scene.plan.partitions {
         for _ in 0..scene.plan.producers {
-            let (line, progress) = Line::new(scene, part, lines.len() as u32);
-            drop(backend.spawn(line.run()));
-            lines.push(progress);
+            let (client, progress) = Producer::new(scene, part, clients.len() as u32);
+            drop(backend.spawn(client.run()));
+            clients.push(progress);
         }
         drop(backend.spawn(reader::follow(scene.clone(), part)));
         drop(backend.spawn(reader::watch_ends(scene.clone(), part)));
@@ -147,14 +147,14 @@ fn begin_clients(scene: &Rc<Scene>) -> Vec<Rc<Progress>> {
     for number in 0..scene.plan.committers {
         let (committer, progress) = Committer::new(scene, number);
         drop(backend.spawn(committer.run()));
-        lines.push(progress);
+        clients.push(progress);
     }
     for number in 0..scene.plan.members {
         let (member, progress) = Member::new(scene, number);
         drop(backend.spawn(member.run()));
-        lines.push(progress);
+        clients.push(progress);
     }
-    lines
+    clients
 }
 
 async fn conduct(scene: &Rc<Scene>) {
@@ -173,12 +173,12 @@ async fn conduct(scene: &Rc<Scene>) {
     if scene.plan.are_slow {
         scene.sites.iter().for_each(|site| site.set_slow(true));
     }
-    let mut lines = begin_clients(scene);
-    let steady = lines.clone();
+    let mut clients = begin_clients(scene);
+    let steady = clients.clone();
     if scene.plan.has_operator {
         let (operator, progress) = Operator::new(scene);
         drop(backend.spawn(operator.run()));
-        lines.push(progress);
+        clients.push(progress);
     }
     if scene.plan.are_restless {
         drop(backend.spawn(Operator::new(scene).0.trim()));
@@ -214,9 +214,9 @@ async fn conduct(scene: &Rc<Scene>) {
     for site in scene.sites.iter().filter(|site| !site.is_used()) {
         site.machine.start(|_| vec![|_| async {}]);
     }
-    verify::all_are_served(scene, &lines).await;
+    verify::all_are_served(scene, &clients).await;
     scene.end();
-    verify::all_is_settled(scene, &lines).await;
+    verify::all_is_settled(scene, &clients).await;
     if let Some(queue) = queue {
         queue.finish().await;
     }
@@ -233,8 +233,8 @@ async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble)
     if !scene.wait(lasts - LOOKS_BEFORE).await {
         return;
     }
-    let waiting = steady.iter().filter(|line| line.acked_at.get() < served_since);
-    let why: Vec<_> = waiting.map(|line| line.refusal.borrow().clone()).collect();
+    let waiting = steady.iter().filter(|client| client.acked_at.get() < served_since);
+    let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
     if !why.is_empty() {
         let what = format!(
             "{} clients are not served {SERVES_ON_WITHIN:?} after {description} began: {why:?}",

@@ -2,7 +2,7 @@
 //! every partition is read from end to end.
 
 use super::guide::Guide;
-use super::line::Progress;
+use super::producer::Progress;
 use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::scene::Scene;
 use super::site::{self, Site};
@@ -23,12 +23,12 @@ use std::time::Duration;
 const FREE_FILES_MIN: usize = JOURNAL_FILES / 2;
 
 /// Every producer, and the group, gets acks for something new.
-pub(super) async fn all_are_served(scene: &Rc<Scene>, lines: &[Rc<Progress>]) {
+pub(super) async fn all_are_served(scene: &Rc<Scene>, clients: &[Rc<Progress>]) {
     let healed_at = scene.backend.now().0;
-    let is_served = || lines.iter().all(|line| line.acked_at.get() > healed_at);
+    let is_served = || clients.iter().all(|client| client.acked_at.get() > healed_at);
     if !scene.until(HEALS_WITHIN, is_served).await {
-        let waiting = lines.iter().filter(|line| line.acked_at.get() <= healed_at);
-        let why: Vec<_> = waiting.map(|line| line.refusal.borrow().clone()).collect();
+        let waiting = clients.iter().filter(|client| client.acked_at.get() <= healed_at);
+        let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         scene.report(
             Promise::Heals,
             format!("{HEALS_WITHIN:?} after all troubles {} clients are not served: {why:?}", why.len()),
@@ -39,10 +39,10 @@ pub(super) async fn all_are_served(scene: &Rc<Scene>, lines: &[Rc<Progress>]) {
 }
 
 /// Every producer learns what became of all that it sent.
-pub(super) async fn all_is_settled(scene: &Rc<Scene>, lines: &[Rc<Progress>]) {
-    if !scene.until(HEALS_WITHIN, || lines.iter().all(|line| line.is_settled.get())).await {
-        let waiting = lines.iter().filter(|line| !line.is_settled.get());
-        let why: Vec<_> = waiting.map(|line| line.refusal.borrow().clone()).collect();
+pub(super) async fn all_is_settled(scene: &Rc<Scene>, clients: &[Rc<Progress>]) {
+    if !scene.until(HEALS_WITHIN, || clients.iter().all(|client| client.is_settled.get())).await {
+        let waiting = clients.iter().filter(|client| !client.is_settled.get());
+        let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         scene.report(Promise::Heals, format!("clients do not learn what became of what they sent: {why:?}"));
     }
 }

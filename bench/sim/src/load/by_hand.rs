@@ -29,12 +29,12 @@ pub(crate) struct ByHand {
 #[derive(Debug, Default)]
 struct Kept {
     identity: Option<(ProducerId, i16)>,
-    lines: BTreeMap<PartKey, Line>,
+    partitions: BTreeMap<PartKey, PartitionState>,
 }
 
 /// What it knows of a partition.
 #[derive(Clone, Debug, Default)]
-struct Line {
+struct PartitionState {
     next_sequence: i32,
     /// Sent, and without a fate.
     open: Option<Numbered>,
@@ -66,12 +66,12 @@ impl ByHand {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn line(&self, key: PartKey) -> Line {
-        self.lock().lines.get(&key).cloned().unwrap_or_default()
+    fn partition_state(&self, key: PartKey) -> PartitionState {
+        self.lock().partitions.get(&key).cloned().unwrap_or_default()
     }
 
-    fn keep(&self, key: PartKey, line: Line) {
-        self.lock().lines.insert(key, line);
+    fn keep(&self, key: PartKey, partition_state: PartitionState) {
+        self.lock().partitions.insert(key, partition_state);
     }
 }
 
@@ -113,16 +113,16 @@ impl ByHandAtWork {
     /// Sends the next record, or the one whose fate is open. True when it is acked.
     async fn send_next(&mut self, place: &Place) -> bool {
         let Some(identity) = self.identity().await else { return false };
-        let mut line = self.own.line(place.key);
-        if line.over {
+        let mut partition_state = self.own.partition_state(place.key);
+        if partition_state.over {
             return false;
         }
-        let next = line.open.take().unwrap_or_else(|| {
+        let next = partition_state.open.take().unwrap_or_else(|| {
             let id = self.record(place);
-            Numbered { id, batch: self.batch(id, identity, line.next_sequence) }
+            Numbered { id, batch: self.batch(id, identity, partition_state.next_sequence) }
         });
-        line.open = Some(next.clone());
-        self.own.keep(place.key, line.clone());
+        partition_state.open = Some(next.clone());
+        self.own.keep(place.key, partition_state.clone());
         let response = self.rpc.produce(place.shard, place.raft_group, next.batch.clone()).await;
         match response {
             Response::Ok(reply) => {
@@ -130,13 +130,13 @@ impl ByHandAtWork {
                 let now = self.backend.now().0;
                 self.shared.lock().oracle.acked(next.id, &place.topic, place.key.number, Some(offset), now);
                 self.shared.count("records acked by hand", 1);
-                let next_sequence = line.next_sequence + 1;
+                let next_sequence = partition_state.next_sequence + 1;
                 let acked = Some((next, offset));
-                self.own.keep(place.key, Line { next_sequence, open: None, acked, over: false });
+                self.own.keep(place.key, PartitionState { next_sequence, open: None, acked, over: false });
                 true
             }
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
-                let (key, sequence) = (place.key, line.next_sequence);
+                let (key, sequence) = (place.key, partition_state.next_sequence);
                 let what = format!("{key} refuses sequence {sequence}, all before it are acked: {error}");
                 self.shared.report(Promise::OnceOnly, what);
                 false
@@ -147,7 +147,7 @@ impl ByHandAtWork {
 
     /// Sends the newest acked record once more: it has its offset.
     async fn repeat(&mut self, place: &Place) {
-        let Some((acked, offset)) = self.own.line(place.key).acked else { return };
+        let Some((acked, offset)) = self.own.partition_state(place.key).acked else { return };
         let again = match self.rpc.produce(place.shard, place.raft_group, acked.batch).await {
             Response::Ok(reply) => {
                 Some(reply.base_offset.0).filter(|again| *again != offset).map(|again| again.to_string())
@@ -169,8 +169,8 @@ impl ByHandAtWork {
             return;
         }
         let Some(identity) = self.identity().await else { return };
-        let mut line = self.own.line(place.key);
-        let sequence = line.next_sequence + 1;
+        let mut partition_state = self.own.partition_state(place.key);
+        let sequence = partition_state.next_sequence + 1;
         let id = one_record(&self.shared, self.backend.now().0, place);
         let batch = self.batch(id, identity, sequence);
         match self.rpc.produce(place.shard, place.raft_group, batch).await {
@@ -182,8 +182,8 @@ impl ByHandAtWork {
             Response::Refused(_) => self.shared.count("gaps refused", 1),
             // It may come late, when the gap is filled.
             Response::Lost => {
-                line.over = true;
-                self.own.keep(place.key, line);
+                partition_state.over = true;
+                self.own.keep(place.key, partition_state);
             }
         }
         self.shared.lock().oracle.failed(id, self.backend.now().0);

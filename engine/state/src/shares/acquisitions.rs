@@ -32,7 +32,7 @@ pub struct Holder {
     /// The worker.
     pub member: Member,
     /// A number that no other connection has: the end of an old one takes nothing that came over a new one.
-    pub line: u64,
+    pub connection: u64,
 }
 
 /// Records that were lent to somebody.
@@ -358,7 +358,7 @@ impl Acquisitions {
     /// What becomes of the records that workers have kept for too long, or that went over a line that has ended.
     pub fn expired(&self, ended: Option<u64>, rules: &Rules, now: Now) -> Vec<(Range<Offset>, RecordState)> {
         let state = |(range, slot): (&Range<Offset>, &Slot)| match *slot {
-            Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.line) => {
+            Slot::Acquired { holder, deliveries, .. } if ended == Some(holder.connection) => {
                 Some((range.clone(), state(AcknowledgeType::Release(Some(0)), deliveries, rules, now.wall)))
             }
             Slot::Acquired { until, deliveries, .. } if until <= now.mono => {

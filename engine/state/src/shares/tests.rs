@@ -23,7 +23,7 @@ fn at(ms: u64) -> Now {
 }
 
 fn holder(number: u64) -> Holder {
-    Holder { member: Member(number), line: number }
+    Holder { member: Member(number), connection: number }
 }
 
 fn run(first: u64, end: u64) -> std::ops::Range<Offset> {

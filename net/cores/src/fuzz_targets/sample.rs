@@ -133,8 +133,8 @@ structs! {
     Acquire { ticket raft_groups holder records_max bytes_max wait }
     AcquiredRecords { raft_group acquired records }
     Acknowledge { raft_group member acknowledgements }
-    LeaveQueue { raft_group line }
-    Holder { member line }
+    LeaveQueue { raft_group connection }
+    Holder { member connection }
     QueueStatus { counts first end since }
     Counts { ready acquired waiting dead }
     Acquired { first end deliveries }

@@ -81,7 +81,7 @@ impl<B: IoBackend> ShardService<B> {
             if waiting.is_hurried() {
                 for acquired in found.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
                     self.shard
-                        .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.line)
+                        .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)
                         .await?;
                 }
                 break;
@@ -161,7 +161,7 @@ impl<B: IoBackend> ShardService<B> {
 
     pub(crate) async fn leave_queue(self: Rc<Self>, request: LeaveQueue) -> Result<()> {
         let partition = self.partition(request.raft_group, None)?;
-        self.shard.leave_queue(&partition, request.line).await
+        self.shard.leave_queue(&partition, request.connection).await
     }
 
     pub(crate) async fn count_queues(

@@ -14,7 +14,7 @@ use flumen_io::local::join2;
 use flumen_io::mem::{Chance, CoreFaults, Faults, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Offset, RaftGroupId, Result, ShardId, UnixMillis};
-use node::{Node, Word, run};
+use node::{CoreMessage, Node, run};
 use std::future::Future;
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ fn a_core_that_stands_still_holds_up_nobody_else() {
 fn cores_that_ask_each_other_for_more_than_their_lines_hold_all_get_their_answers() {
     run((1, 2, PROMPT), &late_messages(), |node| async move {
         create(&node, 2).await;
-        node.lines.say(1, Word::Ask(ASKED));
+        node.channels.send(1, CoreMessage::Ask(ASKED));
         node.ask_for_strangers(ShardId(1), ASKED).await;
     });
 }
@@ -153,7 +153,7 @@ fn whoever_waits_for_a_core_that_ends_is_told_so() {
             let began = node.backend.now();
             let stop = async {
                 node.backend.sleep(SECOND).await;
-                node.lines.say(1, Word::Stop);
+                node.channels.send(1, CoreMessage::Stop);
             };
             // It may still say that there is nothing; the others, which belong to the same answer, do.
             let waits = fetch(&node, 1, 60 * SECOND, &homes);
@@ -178,7 +178,7 @@ fn nobody_waits_for_a_core_that_is_gone_without_a_word() {
         let homes = create(&node, 3).await;
         let vanish = async {
             node.backend.sleep(SECOND).await;
-            node.lines.say(2, Word::Vanish);
+            node.channels.send(2, CoreMessage::Vanish);
         };
         let (fetched, ()) = join2(fetch(&node, 1, 60 * SECOND, &homes[2..]), vanish).await;
         assert_eq!(fetched[0].as_ref().unwrap_err().code, Code::Closed);

@@ -1,6 +1,6 @@
 //! Cores of one shard each on the simulated machine, with nothing in front of them: the first one asks.
 
-use flumen_cores::{Ends, LeaderEpochs, Lines, Router, weave};
+use flumen_cores::{ChannelEnds, CoreChannels, LeaderEpochs, Router, create_channels};
 use flumen_engine::control::{Follow, Report};
 use flumen_engine::{Shard, ShardConfig};
 use flumen_io::local::LocalQueue;
@@ -22,7 +22,7 @@ const NODE: Uuid = Uuid::from_u128(7);
 const LIFE: Duration = Duration::from_secs(100);
 
 /// What these cores say to each other.
-pub enum Word {
+pub enum CoreMessage {
     Follow(Follow),
     Report(Report),
     /// Ask the first core's shard for so many partitions that are not there.
@@ -40,15 +40,15 @@ type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Se
 pub struct Node {
     pub backend: MemBackend,
     pub router: Rc<Router<MemBackend>>,
-    pub lines: Rc<Lines<Word>>,
+    pub channels: Rc<CoreChannels<CoreMessage>>,
     shard: Rc<Shard<MemBackend>>,
     inbox: LocalQueue<Follow>,
     cores: usize,
 }
 
 impl Node {
-    async fn open(backend: MemBackend, ends: Ends<MemBackend, Word>, cores: usize) -> Node {
-        let (router, lines) = ends.connect(&backend);
+    async fn open(backend: MemBackend, ends: ChannelEnds<MemBackend, CoreMessage>, cores: usize) -> Node {
+        let (router, channels) = ends.connect(&backend);
         let (limits, core) = (Limits::simulation(), backend.core().0);
         let log = ShardLogSpec {
             dir: PathBuf::from(format!("/data/shard-{core:02}")),
@@ -70,21 +70,21 @@ impl Node {
         };
         let (shard, _) = Shard::open(backend.clone(), config).await.unwrap();
         shard.start(|error| panic!("the log failed: {error}"));
-        let (inbox, say) = (LocalQueue::unbounded(), lines.clone());
-        let report = move |report| say.say(0, Word::Report(report));
+        let (inbox, say) = (LocalQueue::unbounded(), channels.clone());
+        let report = move |report| say.send(0, CoreMessage::Report(report));
         drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
         router.open(shard.clone());
-        Node { backend, router, lines, shard, inbox, cores }
+        Node { backend, router, channels, shard, inbox, cores }
     }
 
     /// Lets all shards follow the metadata: from now on there can be topics.
     pub async fn lead(&self) {
         let inboxes: Inboxes = (0..self.cores).map(|_| LocalQueue::unbounded()).collect();
         for (core, inbox) in inboxes.iter().cloned().enumerate() {
-            let lines = self.lines.clone();
+            let channels = self.channels.clone();
             drop(self.backend.spawn(async move {
                 while let Some(follow) = inbox.pop().await {
-                    lines.say(core, Word::Follow(follow));
+                    channels.send(core, CoreMessage::Follow(follow));
                 }
             }));
         }
@@ -103,13 +103,13 @@ impl Node {
     }
 
     async fn serve(&self) {
-        while let Some(word) = self.lines.hear().await {
-            match word {
-                Word::Follow(follow) => drop(self.inbox.try_push(follow)),
-                Word::Report(report) => self.shard.take_report(report),
-                Word::Ask(count) => self.ask_for_strangers(ShardId(0), count).await,
-                Word::Stop => break,
-                Word::Vanish => return,
+        while let Some(message) = self.channels.receive().await {
+            match message {
+                CoreMessage::Follow(follow) => drop(self.inbox.try_push(follow)),
+                CoreMessage::Report(report) => self.shard.take_report(report),
+                CoreMessage::Ask(count) => self.ask_for_strangers(ShardId(0), count).await,
+                CoreMessage::Stop => break,
+                CoreMessage::Vanish => return,
             }
         }
         self.inbox.close();
@@ -127,7 +127,7 @@ pub fn run<F: Future<Output = ()> + 'static>(
     script: impl FnOnce(Rc<Node>) -> F + Send + 'static,
 ) {
     let mut machine = MemMachine::new(world.clone(), seed).stop_after(LIFE);
-    let mut all = weave(&mut machine, cores).into_iter();
+    let mut all = create_channels(&mut machine, cores).into_iter();
     let ends = all.next().unwrap();
     let mut mains: Vec<Main> = vec![Box::new(move |backend| {
         Box::pin(async move {
@@ -135,10 +135,10 @@ pub fn run<F: Future<Output = ()> + 'static>(
             let server = node.clone();
             let served = backend.spawn(async move { server.serve().await });
             script(node.clone()).await;
-            (0..cores).rev().for_each(|core| node.lines.say(core, Word::Stop));
+            (0..cores).rev().for_each(|core| node.channels.send(core, CoreMessage::Stop));
             served.await;
-            node.lines.alone().await;
-            node.lines.close().await;
+            node.channels.wait_for_others_to_close().await;
+            node.channels.close().await;
         })
     })];
     mains.extend((1..cores).zip(all).map(|(core, ends)| -> Main {
@@ -149,7 +149,7 @@ pub fn run<F: Future<Output = ()> + 'static>(
                 }
                 let node = Node::open(backend, ends, cores).await;
                 node.serve().await;
-                node.lines.close().await;
+                node.channels.close().await;
             })
         })
     }));

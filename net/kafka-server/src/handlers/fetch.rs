@@ -31,7 +31,7 @@ struct Wanted {
     /// The session that it is of, or 0.
     session: i32,
     /// The places of its partitions in the session's line; none where the order of the request counts.
-    line: Vec<u64>,
+    fetch_order: Vec<u64>,
 }
 
 impl<B: IoBackend> Connection<B> {
@@ -70,11 +70,11 @@ impl<B: IoBackend> Connection<B> {
         drop_repeats(&mut request.topics);
         let mut kept = self.session.borrow_mut();
         match (request.session, kept.take()) {
-            (InSession::No, _) => Ok(Wanted { request, session: 0, line: Vec::new() }),
+            (InSession::No, _) => Ok(Wanted { request, session: 0, fetch_order: Vec::new() }),
             (InSession::Begins, _) => {
                 *kept = self.server.keep(Session::begin(self.server.next_session(), version, &request));
                 let session = kept.as_ref().map_or(0, |(session, _)| session.id());
-                Ok(Wanted { request, session, line: Vec::new() })
+                Ok(Wanted { request, session, fetch_order: Vec::new() })
             }
             (InSession::GoesOn { .. }, None) => Err(codes::FETCH_SESSION_ID_NOT_FOUND),
             (InSession::GoesOn { id, epoch }, Some((mut session, mut share))) => {
@@ -82,10 +82,10 @@ impl<B: IoBackend> Connection<B> {
                 if !share.resize(session.bytes()) {
                     return Err(codes::FETCH_SESSION_ID_NOT_FOUND);
                 }
-                let line;
-                (request.topics, line) = session.wanted();
+                let fetch_order;
+                (request.topics, fetch_order) = session.wanted();
                 *kept = Some((session, share));
-                Ok(Wanted { request, session: id, line })
+                Ok(Wanted { request, session: id, fetch_order })
             }
         }
     }
@@ -115,12 +115,14 @@ impl<B: IoBackend> Connection<B> {
                 }
             }
         }
-        errands.values_mut().for_each(|errand| errand.sort_by_key(|(place, _)| wanted.line.get(*place)));
+        errands
+            .values_mut()
+            .for_each(|errand| errand.sort_by_key(|(place, _)| wanted.fetch_order.get(*place)));
         errands
     }
 
     async fn run_errands(&self, wanted: &Wanted, errands: Errands, fetched: &mut [PartAnswer]) {
-        let Wanted { request, line, .. } = wanted;
+        let Wanted { request, fetch_order, .. } = wanted;
         let was_refused = self.was_refused.get();
         let wait = Duration::from_millis(request.wait_ms.clamp(0, WAIT_MS_MAX) as u64);
         if errands.is_empty() && was_refused {
@@ -163,7 +165,7 @@ impl<B: IoBackend> Connection<B> {
             fetched[*place] = response;
         }
         if places.len() > 1 {
-            fit(fetched, line, bytes_max);
+            fit(fetched, fetch_order, bytes_max);
         }
     }
 
@@ -193,12 +195,12 @@ fn drop_repeats(topics: &mut [FetchTopic]) {
 
 /// Keeps an answer of several shards to its limit. Each may have brought one batch that exceeds its share: then who has
 /// waited longest goes first, and the first one always fits (KIP-74). What must stay is asked for again.
-fn fit(fetched: &mut [PartAnswer], line: &[u64], bytes_max: usize) {
+fn fit(fetched: &mut [PartAnswer], fetch_order: &[u64], bytes_max: usize) {
     if fetched.iter().map(PartAnswer::bytes).sum::<usize>() <= bytes_max {
         return;
     }
     let mut places: Vec<usize> = (0..fetched.len()).filter(|place| fetched[*place].bytes() > 0).collect();
-    places.sort_by_key(|place| line.get(*place));
+    places.sort_by_key(|place| fetch_order.get(*place));
     let mut taken = 0;
     for place in places {
         let bytes = fetched[place].bytes();

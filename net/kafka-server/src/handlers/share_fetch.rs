@@ -83,7 +83,10 @@ impl<B: IoBackend> Connection<B> {
     pub(crate) async fn end_share_session(&self, session: ShareSession) {
         for (shard, raft_group) in session.acquired_from {
             // If it does not get through, their time is over soon.
-            let _ = self.router().call(shard, LeaveQueue { raft_group, line: session.holder.line }).await;
+            let _ = self
+                .router()
+                .call(shard, LeaveQueue { raft_group, connection: session.holder.connection })
+                .await;
         }
     }
 

@@ -48,12 +48,12 @@ struct Kept {
     identity: Option<(ProducerId, i16)>,
     /// How many identities it had.
     identities: u32,
-    lines: BTreeMap<PartKey, Line>,
+    partitions: BTreeMap<PartKey, PartitionState>,
 }
 
 /// What is on its way to a partition.
 #[derive(Debug)]
-struct Line {
+struct PartitionState {
     name: Named,
     seat: Seat,
     next_sequence: i32,
@@ -135,7 +135,7 @@ impl KafkaProducerAtWork {
     }
 
     fn has_open(&self) -> bool {
-        self.own.lock().lines.values().any(|line| !line.open.is_empty())
+        self.own.lock().partitions.values().any(|partition_state| !partition_state.open.is_empty())
     }
 
     async fn look_around(&mut self) {
@@ -172,11 +172,11 @@ impl KafkaProducerAtWork {
     /// The partitions that something shall be sent to.
     fn choose(&mut self, fresh: bool) -> BTreeSet<PartKey> {
         let mut kept = self.own.lock();
-        let mut keys: BTreeSet<PartKey> = kept.lines.keys().copied().collect();
+        let mut keys: BTreeSet<PartKey> = kept.partitions.keys().copied().collect();
         if !fresh {
             return keys;
         }
-        keys.retain(|key| !kept.lines[key].open.is_empty());
+        keys.retain(|key| !kept.partitions[key].open.is_empty());
         let seats: Vec<_> = self.catalog.seats.iter().collect();
         for _ in 0..self.chance.between(1, 3) {
             let Some((name, seat)) = self.chance.pick(&seats) else { break };
@@ -185,9 +185,13 @@ impl KafkaProducerAtWork {
             if is_quiet(seat.key.topic) || (self.own.is_idempotent && may_forget) {
                 continue;
             }
-            let line =
-                || Line { name: (*name).clone(), seat: **seat, next_sequence: 0, open: VecDeque::new() };
-            kept.lines.entry(seat.key).or_insert_with(line);
+            let partition_state = || PartitionState {
+                name: (*name).clone(),
+                seat: **seat,
+                next_sequence: 0,
+                open: VecDeque::new(),
+            };
+            kept.partitions.entry(seat.key).or_insert_with(partition_state);
             keys.insert(seat.key);
         }
         keys
@@ -198,21 +202,26 @@ impl KafkaProducerAtWork {
         let own = self.own.clone();
         let mut kept = own.lock();
         let (identity, identities) = (kept.identity, kept.identities);
-        let line = kept.lines.get_mut(&key)?;
-        if line.open.len() == turn && fresh {
+        let partition_state = kept.partitions.get_mut(&key)?;
+        if partition_state.open.len() == turn && fresh {
             let sequence = identity.map(|(producer_id, producer_epoch)| Sequence {
                 producer_id,
                 producer_epoch,
-                base_sequence: line.next_sequence,
+                base_sequence: partition_state.next_sequence,
             });
-            let parcel = self.pack(line, sequence, self.own.number + NUMBERS * identities);
-            line.next_sequence += parcel.ids.len() as i32;
-            line.open.push_back(parcel);
+            let parcel = self.pack(partition_state, sequence, self.own.number + NUMBERS * identities);
+            partition_state.next_sequence += parcel.ids.len() as i32;
+            partition_state.open.push_back(parcel);
         }
-        line.open.get(turn).map(|parcel| (line.name.clone(), parcel.clone()))
+        partition_state.open.get(turn).map(|parcel| (partition_state.name.clone(), parcel.clone()))
     }
 
-    fn pack(&mut self, line: &Line, sequence: Option<Sequence>, producer: u32) -> Parcel {
+    fn pack(
+        &mut self,
+        partition_state: &PartitionState,
+        sequence: Option<Sequence>,
+        producer: u32,
+    ) -> Parcel {
         let codec = [Compression::None, Compression::None, Compression::Lz4][self.chance.below(3) as usize];
         let mut builder = BatchBuilder::new(1 << 20, codec).expect("the codecs are there");
         if let Some(sequence) = sequence {
@@ -232,8 +241,8 @@ impl KafkaProducerAtWork {
                 id,
                 producer,
                 kind,
-                topic: line.name.0.clone(),
-                number: Some(line.name.1),
+                topic: partition_state.name.0.clone(),
+                number: Some(partition_state.name.1),
                 at: now,
                 settled_at: None,
                 home: None,
@@ -242,7 +251,7 @@ impl KafkaProducerAtWork {
             builder.append(wall, None, Some(&value(id, len)), &[]).expect("small records fit");
             ids.push(id);
         }
-        Parcel { key: line.seat.key, ids, batch: builder.finish(), since: now }
+        Parcel { key: partition_state.seat.key, ids, batch: builder.finish(), since: now }
     }
 
     fn produce_request(&self, parcels: &[(Named, Parcel)]) -> ProduceRequest {
@@ -255,7 +264,7 @@ impl KafkaProducerAtWork {
             });
             let topic = TopicProduceData::default().with_partition_data(parts.collect());
             match self.rpc.dialect {
-                Dialect::Java => topic.with_topic_id(kept.lines[&parcels[0].1.key].seat.topic.0),
+                Dialect::Java => topic.with_topic_id(kept.partitions[&parcels[0].1.key].seat.topic.0),
                 Dialect::Librdkafka => topic.with_name(topic_name(&parcels[0].0.0)),
             }
         });
@@ -271,13 +280,13 @@ impl KafkaProducerAtWork {
         assert_eq!(part.index, *number as i32, "answers stand in the order of the request");
         let own = self.own.clone();
         let mut kept = own.lock();
-        let Some(line) = kept.lines.get_mut(&parcel.key) else { return };
-        let is_next = line.open.front().is_some_and(|open| open.ids == parcel.ids);
+        let Some(partition_state) = kept.partitions.get_mut(&parcel.key) else { return };
+        let is_next = partition_state.open.front().is_some_and(|open| open.ids == parcel.ids);
         let mut sim = self.shared.lock();
         let now = self.backend.now().0;
         match part.error_code {
             codes::NONE | REPEATED => {
-                line.open.retain(|open| open.ids != parcel.ids);
+                partition_state.open.retain(|open| open.ids != parcel.ids);
                 let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
                 for (place, id) in (0..).zip(&parcel.ids) {
                     sim.oracle.acked(*id, topic, *number, base.map(|base| base + place), now);
@@ -306,12 +315,18 @@ impl KafkaProducerAtWork {
         let mut kept = own.lock();
         let mut sim = self.shared.lock();
         let now = self.backend.now().0;
-        let is_late = |line: &Line| line.open.front().is_some_and(|open| open.since + GIVES_UP_AFTER < now);
-        let gives_up = !self.own.is_idempotent || kept.lines.values().any(is_late);
-        kept.lines.retain(|key, line| {
+        let is_late = |partition_state: &PartitionState| {
+            partition_state.open.front().is_some_and(|open| open.since + GIVES_UP_AFTER < now)
+        };
+        let gives_up = !self.own.is_idempotent || kept.partitions.values().any(is_late);
+        kept.partitions.retain(|key, partition_state| {
             let is_over = gives_up || sim.oracle.topics.run(key.topic).life == Life::Gone;
             if is_over {
-                line.open.iter().flat_map(|open| &open.ids).for_each(|id| sim.oracle.failed(*id, now));
+                partition_state
+                    .open
+                    .iter()
+                    .flat_map(|open| &open.ids)
+                    .for_each(|id| sim.oracle.failed(*id, now));
             }
             !is_over
         });

@@ -7,7 +7,7 @@ use crate::core::chance::Backoff;
 use crate::core::link::Endpoint;
 use crate::core::moment::{Moment, earlier};
 use crate::core::producer::flushes::Flushes;
-use crate::core::producer::line::{Finished, Identity, Line};
+use crate::core::producer::send_queue::{Finished, Identity, SendQueue};
 use crate::core::producer::settings::ProducerSettings;
 use crate::core::producer::values::{Done, RecordRef};
 use crate::core::routes::Lookup;
@@ -42,8 +42,8 @@ struct Waiting {
 
 /// A line and where it belongs.
 #[derive(Debug)]
-struct Homed {
-    line: Line,
+struct PartitionQueue {
+    send_queue: SendQueue,
     topic: Arc<str>,
     topic_id: TopicId,
     partition: PartitionNumber,
@@ -56,7 +56,7 @@ struct Homed {
 pub struct ProducerEngine {
     session: Session,
     settings: ProducerSettings,
-    lines: BTreeMap<RaftGroupId, Homed>,
+    queues: BTreeMap<RaftGroupId, PartitionQueue>,
     agenda: Agenda<RaftGroupId>,
     /// Batches in flight on each shard's connection, in order.
     flights: BTreeMap<Endpoint, VecDeque<(u32, RaftGroupId)>>,
@@ -70,8 +70,8 @@ pub struct ProducerEngine {
     next_batch: u64,
     flushes: Flushes,
     /// Records taken, and of those the ones that are in lines or finished.
-    taken: u64,
-    placed: u64,
+    accepted: u64,
+    enqueued: u64,
     done: VecDeque<Done>,
 }
 
@@ -80,11 +80,11 @@ impl ProducerEngine {
     pub fn new(settings: Settings, producer: ProducerSettings) -> Result<ProducerEngine> {
         producer.check()?;
         // Tells early when this build lacks the codec.
-        Line::new(&producer, Backoff::new(&settings), None)?;
+        SendQueue::new(&producer, Backoff::new(&settings), None)?;
         Ok(ProducerEngine {
             session: Session::new(settings)?,
             settings: producer,
-            lines: BTreeMap::new(),
+            queues: BTreeMap::new(),
             agenda: Agenda::default(),
             flights: BTreeMap::new(),
             waiting: VecDeque::new(),
@@ -95,21 +95,21 @@ impl ProducerEngine {
             congested: false,
             next_batch: 0,
             flushes: Flushes::default(),
-            taken: 0,
-            placed: 0,
+            accepted: 0,
+            enqueued: 0,
             done: VecDeque::new(),
         })
     }
 
     /// Takes a record; [`ProducerEngine::next_done`] tells its fate under `tag`. Step afterwards.
     pub fn send(&mut self, record: &RecordRef<'_>, tag: u64, now: Moment) {
-        self.taken += 1;
-        let placed = match self.waiting.is_empty() {
-            true => self.place(record, tag, now),
+        self.accepted += 1;
+        let enqueued = match self.waiting.is_empty() {
+            true => self.enqueue(record, tag, now),
             false => Err(Obstacle::NotYet),
         };
-        match placed {
-            Ok(()) => self.placed += 1,
+        match enqueued {
+            Ok(()) => self.enqueued += 1,
             Err(Obstacle::Never(error)) => self.refuse(tag, error),
             Err(Obstacle::NotYet) => {
                 self.waiting.push_back(Waiting { record: record.keep(), tag, since: now })
@@ -119,7 +119,7 @@ impl ProducerEngine {
 
     /// Sends what is gathered without waiting for more; `Flushed` tells when all records taken before have their fate.
     pub fn flush(&mut self, tag: u64) {
-        self.flushes.begin(tag, self.taken);
+        self.flushes.begin(tag, self.accepted);
     }
 
     /// Whether another record would be placed at once. Senders that wait for this keep the buffer bounded.
@@ -133,23 +133,28 @@ impl ProducerEngine {
     }
 
     fn refuse(&mut self, tag: u64, error: Error) {
-        self.placed += 1;
+        self.enqueued += 1;
         self.done.push_back(Done::Record { tag, result: Err(error) });
     }
 
-    fn place(&mut self, record: &RecordRef<'_>, tag: u64, now: Moment) -> std::result::Result<(), Obstacle> {
+    fn enqueue(
+        &mut self,
+        record: &RecordRef<'_>,
+        tag: u64,
+        now: Moment,
+    ) -> std::result::Result<(), Obstacle> {
         if self.settings.idempotence && self.identity.is_none() {
             self.session.routes().topic(record.topic);
-            self.ask_identity(now);
+            self.request_identity(now);
             return Err(Obstacle::NotYet);
         }
         if self.buffered_bytes > 0 && self.buffered_bytes + record.bytes() > self.settings.buffer_bytes_max {
             return Err(Obstacle::NotYet);
         }
         let raft_group = self.choose(record)?;
-        let homed = self.lines.get_mut(&raft_group).expect("the chosen group has a line");
+        let queue = self.queues.get_mut(&raft_group).expect("the chosen group has a line");
         let batches_before = self.next_batch;
-        let appended = homed.line.append(record, tag, now, &mut self.next_batch);
+        let appended = queue.send_queue.append(record, tag, now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         self.buffered_bytes += appended.map_err(Obstacle::Never)?;
         self.agenda.schedule(raft_group, now);
@@ -180,19 +185,26 @@ impl ProducerEngine {
             self.session.routes().invalidate();
             return Err(Obstacle::Never(no_partition(record.topic, number, count)));
         };
-        if !self.lines.contains_key(&raft_group) {
+        if !self.queues.contains_key(&raft_group) {
             let (topic, topic_id) = (topic.name.clone(), topic.id);
             let backoff = Backoff::new(self.session.settings());
-            let line = Line::new(&self.settings, backoff, self.identity).map_err(Obstacle::Never)?;
-            self.lines.insert(
+            let send_queue =
+                SendQueue::new(&self.settings, backoff, self.identity).map_err(Obstacle::Never)?;
+            self.queues.insert(
                 raft_group,
-                Homed { line, topic, topic_id, partition: number, place: Endpoint::bootstrap(ShardId(0)) },
+                PartitionQueue {
+                    send_queue,
+                    topic,
+                    topic_id,
+                    partition: number,
+                    place: Endpoint::bootstrap(ShardId(0)),
+                },
             );
         }
         Ok(raft_group)
     }
 
-    fn ask_identity(&mut self, now: Moment) {
+    fn request_identity(&mut self, now: Moment) {
         if self.identity_call.is_none() {
             let route = Route::Shard(ShardId(0));
             self.identity_call = Some(self.session.call(InitProducerRequest {}, route, OnLoss::Again, now));
@@ -200,15 +212,15 @@ impl ProducerEngine {
     }
 
     fn schedule_all(&mut self, now: Moment) {
-        self.lines.keys().for_each(|raft_group| self.agenda.schedule(*raft_group, now));
+        self.queues.keys().for_each(|raft_group| self.agenda.schedule(*raft_group, now));
     }
 
-    fn take_notice(&mut self, notice: Notice, now: Moment) {
+    fn handle_notice(&mut self, notice: Notice, now: Moment) {
         match notice {
             Notice::Up => self.schedule_all(now),
             Notice::Down(place) => self.lost(place, now),
             Notice::Refused(error) => self.refuse_waiting(&error),
-            Notice::Routes => self.check_homes(now),
+            Notice::Routes => self.check_routes(now),
             Notice::Appended { place, correlation, result } => self.appended(place, correlation, result, now),
             Notice::CallCompleted { call, result } if self.identity_call == Some(call) => {
                 self.identified(result, now)
@@ -228,8 +240,8 @@ impl ProducerEngine {
             flights.into_iter().map(|(_, raft_group)| raft_group).collect();
         for raft_group in raft_groups {
             // One that has moved has nothing to lose there.
-            if let Some(homed) = self.lines.get_mut(&raft_group).filter(|homed| homed.place == place) {
-                homed.line.lost();
+            if let Some(queue) = self.queues.get_mut(&raft_group).filter(|queue| queue.place == place) {
+                queue.send_queue.on_disconnect();
             }
         }
         // Whoever has something to send asks for the link again.
@@ -237,20 +249,20 @@ impl ProducerEngine {
     }
 
     /// The routes are new: lines whose topic is gone end.
-    fn check_homes(&mut self, now: Moment) {
+    fn check_routes(&mut self, now: Moment) {
         let routes = self.session.routes();
-        let lives = |raft_group: &RaftGroupId, homed: &Homed| {
-            let topic = routes.known(&homed.topic).filter(|topic| topic.id == homed.topic_id);
-            topic.is_some_and(|topic| topic.raft_group(homed.partition) == Some(*raft_group))
+        let lives = |raft_group: &RaftGroupId, queue: &PartitionQueue| {
+            let topic = routes.known(&queue.topic).filter(|topic| topic.id == queue.topic_id);
+            topic.is_some_and(|topic| topic.raft_group(queue.partition) == Some(*raft_group))
         };
         let gone: Vec<RaftGroupId> = self
-            .lines
+            .queues
             .iter()
-            .filter(|(raft_group, homed)| !lives(raft_group, homed))
+            .filter(|(raft_group, queue)| !lives(raft_group, queue))
             .map(|(raft_group, _)| *raft_group)
             .collect();
         for raft_group in gone {
-            self.end_line(raft_group);
+            self.fail_queue(raft_group);
         }
         self.follow_leaders();
         self.schedule_all(now);
@@ -259,24 +271,24 @@ impl ProducerEngine {
     /// Lines that are led elsewhere now go on there at once. An idempotent one waits for no answer of the old leader: what that
     /// has still taken is known to the new one, or is not in the log.
     fn follow_leaders(&mut self) {
-        for (raft_group, homed) in &mut self.lines {
-            if self.session.routes().endpoint(*raft_group).is_some_and(|place| place != homed.place) {
+        for (raft_group, queue) in &mut self.queues {
+            if self.session.routes().endpoint(*raft_group).is_some_and(|place| place != queue.place) {
                 if self.settings.idempotence {
-                    homed.line.lost();
+                    queue.send_queue.on_disconnect();
                 }
-                homed.line.hasten();
+                queue.send_queue.clear_backoff();
             }
         }
     }
 
-    fn end_line(&mut self, raft_group: RaftGroupId) {
-        let Some(mut homed) = self.lines.remove(&raft_group) else { return };
+    fn fail_queue(&mut self, raft_group: RaftGroupId) {
+        let Some(mut queue) = self.queues.remove(&raft_group) else { return };
         self.agenda.remove(raft_group);
         let mut finished = Vec::new();
-        let again = self.session.routes().known(&homed.topic).is_some_and(|topic| topic.id != homed.topic_id);
-        let error = if again { another_topic(&homed.topic) } else { no_topic(&homed.topic) };
-        homed.line.fail(&error, &mut finished);
-        finished.into_iter().for_each(|one| self.finish(&homed.topic, homed.partition, one));
+        let again = self.session.routes().known(&queue.topic).is_some_and(|topic| topic.id != queue.topic_id);
+        let error = if again { another_topic(&queue.topic) } else { no_topic(&queue.topic) };
+        queue.send_queue.fail(&error, &mut finished);
+        finished.into_iter().for_each(|one| self.finish(&queue.topic, queue.partition, one));
     }
 
     fn appended(&mut self, place: Endpoint, correlation: u32, result: Result<ProduceReply>, now: Moment) {
@@ -284,11 +296,12 @@ impl ProducerEngine {
         let (sent, raft_group) = flight.expect("an answer is to a batch that was sent");
         assert_eq!(sent, correlation, "answers come in the order of the requests");
         // Connections count by themselves: an answer of the old leader must not be taken for one of the new.
-        let homed = self.lines.get_mut(&raft_group).filter(|homed| homed.place == place);
-        let Some(homed) = homed else { return };
-        let (finished, misrouted) = homed.line.answered(correlation, result, now, self.session.chance());
+        let queue = self.queues.get_mut(&raft_group).filter(|queue| queue.place == place);
+        let Some(queue) = queue else { return };
+        let (finished, misrouted) =
+            queue.send_queue.on_response(correlation, result, now, self.session.chance());
         if let Some(finished) = finished {
-            let (topic, partition) = (homed.topic.clone(), homed.partition);
+            let (topic, partition) = (queue.topic.clone(), queue.partition);
             self.finish(&topic, partition, finished);
         }
         if misrouted {
@@ -306,7 +319,7 @@ impl ProducerEngine {
                 self.schedule_all(now);
             }
             // Whoever waits has a deadline of its own.
-            Err(error) if is_passing(&error) => self.ask_identity(now),
+            Err(error) if is_passing(&error) => self.request_identity(now),
             Err(error) => self.refuse_waiting(&error),
         }
     }
@@ -332,7 +345,7 @@ impl ProducerEngine {
         }
     }
 
-    fn place_waiting(&mut self, now: Moment) {
+    fn enqueue_waiting(&mut self, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
         while let Some(first) = self.waiting.pop_front() {
             if first.since.plus(timeout) <= now {
@@ -341,15 +354,15 @@ impl ProducerEngine {
                 self.refuse(first.tag, error);
                 continue;
             }
-            match self.place_owned(&first.record, first.tag, now) {
-                Ok(()) => self.placed += 1,
+            match self.enqueue_owned(&first.record, first.tag, now) {
+                Ok(()) => self.enqueued += 1,
                 Err(Obstacle::Never(error)) => self.refuse(first.tag, error),
                 Err(Obstacle::NotYet) => return self.waiting.push_front(first),
             }
         }
     }
 
-    fn place_owned(
+    fn enqueue_owned(
         &mut self,
         record: &NewRecord,
         tag: u64,
@@ -365,21 +378,21 @@ impl ProducerEngine {
             value: record.value.as_deref(),
             headers: &headers,
         };
-        self.place(&record, tag, now)
+        self.enqueue(&record, tag, now)
     }
 
     fn run_agenda(&mut self, now: Moment) {
         while let Some(raft_group) = self.agenda.take_due(now) {
-            self.run_line(raft_group, now);
+            self.run_queue(raft_group, now);
         }
     }
 
-    fn run_line(&mut self, raft_group: RaftGroupId, now: Moment) {
+    fn run_queue(&mut self, raft_group: RaftGroupId, now: Moment) {
         let timeout = self.session.settings().delivery_timeout;
         self.expire(raft_group, now);
         self.renew(raft_group, now);
         while self.send_one(raft_group, now) {}
-        if let Some(next) = self.lines[&raft_group].line.deadline(now, timeout) {
+        if let Some(next) = self.queues[&raft_group].send_queue.deadline(now, timeout) {
             self.agenda.schedule(raft_group, next);
         }
     }
@@ -388,61 +401,61 @@ impl ProducerEngine {
         let timeout = self.session.settings().delivery_timeout;
         let place = self.session.routes().endpoint(raft_group).unwrap_or(Endpoint::bootstrap(ShardId(0)));
         let why = self.session.timeout_cause(place);
-        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
         let mut late = Vec::new();
-        homed.line.expire(now, timeout, why, &mut late);
-        let (topic, partition) = (homed.topic.clone(), homed.partition);
+        queue.send_queue.expire(now, timeout, why, &mut late);
+        let (topic, partition) = (queue.topic.clone(), queue.partition);
         late.into_iter().for_each(|one| self.finish(&topic, partition, one));
     }
 
     fn renew(&mut self, raft_group: RaftGroupId, now: Moment) {
-        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
-        let Some(old) = homed.line.wants_identity() else { return };
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
+        let Some(old) = queue.send_queue.wants_identity() else { return };
         match self.identity.filter(|identity| *identity != old) {
-            Some(fresh) => homed.line.renew(fresh),
-            None => self.ask_identity(now),
+            Some(fresh) => queue.send_queue.renew(fresh),
+            None => self.request_identity(now),
         }
     }
 
     /// Sends the line's next batch, if there is one and a way.
     fn send_one(&mut self, raft_group: RaftGroupId, now: Moment) -> bool {
-        let homed = self.lines.get_mut(&raft_group).expect("a scheduled line is there");
+        let queue = self.queues.get_mut(&raft_group).expect("a scheduled line is there");
         let batches_before = self.next_batch;
-        let offered = homed.line.offer(now, &mut self.next_batch);
+        let offered = queue.send_queue.offer(now, &mut self.next_batch);
         self.flushes.batches_closed(batches_before..self.next_batch);
         let Some((place, batch)) = offered else { return false };
         let Some(leader) = self.session.routes().endpoint(raft_group) else {
             self.session.routes().invalidate();
             return false;
         };
-        if homed.place != leader && homed.line.in_flight() > 0 {
+        if queue.place != leader && queue.send_queue.in_flight() > 0 {
             // Their answers, or their loss, come first.
             return false;
         }
-        homed.place = leader;
+        queue.place = leader;
         let Some(connection) = self.session.link(leader, now) else { return false };
         if connection.outgoing().remaining() >= OUTGOING_BYTES_MAX {
             self.congested = true;
             return false;
         }
         let correlation = connection.send_batch(raft_group, self.settings.acks, batch);
-        let finished = homed.line.sent(place, correlation);
+        let finished = queue.send_queue.sent(place, correlation);
         if self.settings.acks != Acks::None {
             self.flights.entry(leader).or_default().push_back((correlation, raft_group));
         }
         if let Some(finished) = finished {
-            let (topic, partition) = (homed.topic.clone(), homed.partition);
+            let (topic, partition) = (queue.topic.clone(), queue.partition);
             self.finish(&topic, partition, finished);
         }
         true
     }
 
     fn run_flushes(&mut self, now: Moment) {
-        if self.flushes.must_close(self.placed) {
+        if self.flushes.must_close(self.enqueued) {
             let batches_before = self.next_batch;
-            self.lines.values_mut().for_each(|homed| homed.line.hurry(&mut self.next_batch));
+            self.queues.values_mut().for_each(|queue| queue.send_queue.close_batch(&mut self.next_batch));
             self.flushes.batches_closed(batches_before..self.next_batch);
-            self.flushes.closed(self.placed, self.next_batch);
+            self.flushes.closed(self.enqueued, self.next_batch);
             self.schedule_all(now);
         }
     }
@@ -455,18 +468,18 @@ impl Engine for ProducerEngine {
 
     fn work(&mut self, now: Moment) {
         while let Some(notice) = self.session.next_notice(now) {
-            self.take_notice(notice, now);
+            self.handle_notice(notice, now);
         }
         if std::mem::take(&mut self.congested) {
             self.schedule_all(now);
         }
         loop {
-            let before = (self.placed, self.buffered_bytes);
-            self.place_waiting(now);
+            let before = (self.enqueued, self.buffered_bytes);
+            self.enqueue_waiting(now);
             self.run_flushes(now);
             self.run_agenda(now);
             // What was just finished may have made room for more.
-            if self.waiting.is_empty() || before == (self.placed, self.buffered_bytes) {
+            if self.waiting.is_empty() || before == (self.enqueued, self.buffered_bytes) {
                 break;
             }
         }
@@ -477,10 +490,10 @@ impl Engine for ProducerEngine {
     }
 
     fn deadline(&self, now: Moment) -> Option<Moment> {
-        let lines = self.agenda.first();
+        let queues = self.agenda.first();
         let timeout = self.session.settings().delivery_timeout;
         let waiting = self.waiting.front().map(|first| first.since.plus(timeout));
-        earlier(earlier(lines, waiting), self.session.deadline(now))
+        earlier(earlier(queues, waiting), self.session.deadline(now))
     }
 }
 

@@ -3,7 +3,7 @@
 
 mod engine;
 mod flushes;
-mod line;
+mod send_queue;
 mod settings;
 mod stamp;
 mod values;

@@ -47,7 +47,7 @@ pub(super) struct Progress {
 }
 
 /// See the head of this file.
-pub(super) struct Line {
+pub(super) struct Producer {
     scene: Rc<Scene>,
     guide: Guide,
     part: u32,
@@ -80,8 +80,8 @@ enum Turn {
     Elsewhere,
 }
 
-impl Line {
-    pub(super) fn new(scene: &Rc<Scene>, part: u32, number: u32) -> (Line, Rc<Progress>) {
+impl Producer {
+    pub(super) fn new(scene: &Rc<Scene>, part: u32, number: u32) -> (Producer, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
         let mut chance = Chance::of(scene.plan.seed, 0x1000 + u64::from(number));
         let is_slow = match scene.plan.are_restless {
@@ -89,7 +89,7 @@ impl Line {
             false => !scene.plan.is_one_by_one && chance.one_in(1, 3),
         };
         let guide = Guide::new(scene, "producer", scene.key(part));
-        let line = Line {
+        let producer = Producer {
             scene: scene.clone(),
             guide: guide.with_request_timeout(scene.plan.request_timeout(number)),
             back_off_ms: if is_slow { BACK_OFF_MS_MAX } else { 0 },
@@ -101,7 +101,7 @@ impl Line {
             chance,
             progress: progress.clone(),
         };
-        (line, progress)
+        (producer, progress)
     }
 
     pub(super) async fn run(mut self) {

@@ -36,7 +36,7 @@ pub(crate) struct Identity {
 
 /// Where a batch lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct AppendLocation {
     /// None when it is known to be appended but not where.
     pub(crate) base_offset: Option<Offset>,
     pub(crate) append_time: Option<UnixMillis>,
@@ -49,7 +49,7 @@ pub(crate) struct Finished {
     pub(crate) tags: Vec<u64>,
     /// Bytes of the buffer that are free again.
     pub(crate) weight: usize,
-    pub(crate) result: Result<Place>,
+    pub(crate) result: Result<AppendLocation>,
 }
 
 #[derive(Debug)]
@@ -64,18 +64,18 @@ struct Batch {
     /// One for each record; none once the callers know.
     tags: Vec<u64>,
     weight: usize,
-    born: Moment,
+    created: Moment,
     /// The correlation while an answer is due.
     in_flight: Option<u32>,
     /// It was sent, and it is not known what became of that.
     maybe_appended: bool,
     /// Its callers were told that its time is up.
-    told: bool,
+    is_reported: bool,
 }
 
 /// One partition's line.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct SendQueue {
     acks: Acks,
     linger: Duration,
     batch_bytes: usize,
@@ -105,13 +105,13 @@ pub(crate) struct Line {
     fresh: Option<Identity>,
 }
 
-impl Line {
+impl SendQueue {
     pub(crate) fn new(
         settings: &ProducerSettings,
         backoff: Backoff,
         identity: Option<Identity>,
-    ) -> Result<Line> {
-        Ok(Line {
+    ) -> Result<SendQueue> {
+        Ok(SendQueue {
             acks: settings.acks,
             linger: settings.linger,
             batch_bytes: settings.effective_batch_bytes(),
@@ -161,7 +161,7 @@ impl Line {
     }
 
     /// Closes the open batch without waiting for more.
-    pub(crate) fn hurry(&mut self, next_batch: &mut u64) {
+    pub(crate) fn close_batch(&mut self, next_batch: &mut u64) {
         if !self.builder.is_empty() {
             self.close_open(next_batch);
         }
@@ -183,10 +183,10 @@ impl Line {
             records,
             tags: std::mem::take(&mut self.tags),
             weight,
-            born: self.open_since,
+            created: self.open_since,
             in_flight: None,
             maybe_appended: false,
-            told: false,
+            is_reported: false,
         });
         *next_batch += 1;
         self.next_number += 1;
@@ -194,28 +194,28 @@ impl Line {
 
     /// The batch to send now and its place, if there is one: then say [`Line::sent`].
     pub(crate) fn offer(&mut self, now: Moment, next_batch: &mut u64) -> Option<(usize, Bytes)> {
-        let place = self.next_place(now, next_batch)?;
-        Some((place, self.batches[place].bytes.clone()))
+        let index = self.next_index(now, next_batch)?;
+        Some((index, self.batches[index].bytes.clone()))
     }
 
     /// The offered batch is on its way. With acks none it is finished.
-    pub(crate) fn sent(&mut self, place: usize, correlation: u32) -> Option<Finished> {
+    pub(crate) fn sent(&mut self, index: usize, correlation: u32) -> Option<Finished> {
         if self.acks == Acks::None {
-            return self.finish(place, Ok(Place { base_offset: None, append_time: None }));
+            return self.finish(index, Ok(AppendLocation { base_offset: None, append_time: None }));
         }
-        self.batches[place].in_flight = Some(correlation);
+        self.batches[index].in_flight = Some(correlation);
         self.in_flight += 1;
         None
     }
 
-    fn next_place(&mut self, now: Moment, next_batch: &mut u64) -> Option<usize> {
+    fn next_index(&mut self, now: Moment, next_batch: &mut u64) -> Option<usize> {
         if now < self.not_before {
             return None;
         }
         if self.gap {
-            let unsettled = |batch: &Batch| batch.maybe_appended && batch.in_flight.is_none();
-            if let Some(place) = self.batches.iter().position(unsettled) {
-                return Some(place);
+            let is_unresolved = |batch: &Batch| batch.maybe_appended && batch.in_flight.is_none();
+            if let Some(index) = self.batches.iter().position(is_unresolved) {
+                return Some(index);
             }
             if self.in_flight > 0 || !self.close_gap() {
                 return None;
@@ -227,7 +227,7 @@ impl Line {
         let oldest = self.batches.front().map_or(self.next_number, |batch| batch.number);
         let fits = |number: u64| number - oldest < window as u64;
         match self.batches.iter().position(|batch| batch.in_flight.is_none()) {
-            Some(place) => fits(self.batches[place].number).then_some(place),
+            Some(index) => fits(self.batches[index].number).then_some(index),
             None if fits(self.next_number) && self.is_open_due(now) => {
                 self.close_open(next_batch);
                 Some(self.batches.len() - 1)
@@ -279,39 +279,40 @@ impl Line {
 
     /// The answer to a batch. True beside what is finished when the routes may be wrong. A node that lost its metadata
     /// may give a group's id to another topic: the answer may be to a batch of that group's line before, which has ended.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         correlation: u32,
         result: Result<ProduceReply>,
         now: Moment,
         chance: &mut Chance,
     ) -> (Option<Finished>, bool) {
-        let place = self.batches.iter().position(|batch| batch.in_flight == Some(correlation));
-        let Some(place) = place else { return (None, false) };
-        self.batches[place].in_flight = None;
+        let index = self.batches.iter().position(|batch| batch.in_flight == Some(correlation));
+        let Some(index) = index else { return (None, false) };
+        self.batches[index].in_flight = None;
         self.in_flight -= 1;
         match result {
             Ok(reply) => {
-                let found = Place { base_offset: Some(reply.base_offset), append_time: reply.append_time };
-                (self.appended(place, found), false)
+                let found =
+                    AppendLocation { base_offset: Some(reply.base_offset), append_time: reply.append_time };
+                (self.appended(index, found), false)
             }
             Err(error) if error.code == Code::DuplicateSequence => {
-                (self.appended(place, Place { base_offset: None, append_time: None }), false)
+                (self.appended(index, AppendLocation { base_offset: None, append_time: None }), false)
             }
             Err(error) if is_passing(&error) || error.code == Code::UnknownTopic => {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::UnknownTopic;
-                self.refused_for_now(place, error, now, chance);
+                self.on_retriable_error(index, error, now, chance);
                 (None, misrouted)
             }
             Err(error) if error.code == Code::OutOfOrderSequence && self.identity.is_some() => {
-                (self.out_of_order(place, error), false)
+                (self.out_of_order(index, error), false)
             }
-            Err(error) => (self.refused(place, error), false),
+            Err(error) => (self.on_fatal_error(index, error), false),
         }
     }
 
-    fn appended(&mut self, place: usize, found: Place) -> Option<Finished> {
-        let batch = &self.batches[place];
+    fn appended(&mut self, index: usize, found: AppendLocation) -> Option<Finished> {
+        let batch = &self.batches[index];
         // A repeat of an older one may be answered after newer ones.
         if batch.number >= self.acked_number {
             self.acked_number = batch.number;
@@ -320,11 +321,11 @@ impl Line {
         self.proven = true;
         self.backoff.reset();
         self.last_error = None;
-        self.finish(place, Ok(found))
+        self.finish(index, Ok(found))
     }
 
-    fn refused_for_now(&mut self, place: usize, error: Error, now: Moment, chance: &mut Chance) {
-        let batch = &mut self.batches[place];
+    fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, chance: &mut Chance) {
+        let batch = &mut self.batches[index];
         // Its wait may have run out, or it was a repeat that was refused before anybody looked whether it is one.
         batch.maybe_appended = true;
         // One wait for all that are refused together.
@@ -332,64 +333,64 @@ impl Line {
             self.not_before = now.plus(self.backoff.wait(chance));
         }
         self.last_error = Some(error);
-        if self.identity.is_none() && self.batches[place].told {
-            self.finish(place, Err(out_of_time(None)));
+        if self.identity.is_none() && self.batches[index].is_reported {
+            self.finish(index, Err(delivery_timeout_error(None)));
         }
     }
 
     /// The batches before it in line are not appended, or there is a gap: certainly this one is not.
-    fn out_of_order(&mut self, place: usize, error: Error) -> Option<Finished> {
-        let batch = &mut self.batches[place];
+    fn out_of_order(&mut self, index: usize, error: Error) -> Option<Finished> {
+        let batch = &mut self.batches[index];
         batch.maybe_appended = false;
-        let is_next = place == 0 && !self.gap && batch.base_sequence == self.acked_next;
+        let is_next = index == 0 && !self.gap && batch.base_sequence == self.acked_next;
         if is_next {
             // The node has lost what it knew of this producer.
             self.gap = true;
             self.needs_identity = true;
-            return self.finish(place, Err(error));
+            return self.finish(index, Err(error));
         }
-        self.gap |= place == 0;
-        self.drop_told();
+        self.gap |= index == 0;
+        self.drop_reported();
         None
     }
 
     /// It can never succeed.
-    fn refused(&mut self, place: usize, error: Error) -> Option<Finished> {
+    fn on_fatal_error(&mut self, index: usize, error: Error) -> Option<Finished> {
         if self.identity.is_some() {
             self.gap = true;
-            self.needs_identity |= self.batches[place].maybe_appended || error.code == Code::ProducerFenced;
+            self.needs_identity |= self.batches[index].maybe_appended || error.code == Code::ProducerFenced;
         }
-        self.finish(place, Err(error))
+        self.finish(index, Err(error))
     }
 
     /// Takes a batch out of the line.
-    fn finish(&mut self, place: usize, result: Result<Place>) -> Option<Finished> {
-        let batch = self.batches.remove(place).expect("the place is in line");
+    fn finish(&mut self, index: usize, result: Result<AppendLocation>) -> Option<Finished> {
+        let batch = self.batches.remove(index).expect("the place is in line");
         let finished = Finished { batch: batch.id, tags: batch.tags, weight: batch.weight, result };
-        (!batch.told).then_some(finished)
+        (!batch.is_reported).then_some(finished)
     }
 
     /// Batches whose callers were told, and which are certainly not appended, are not needed any more.
-    fn drop_told(&mut self) {
+    fn drop_reported(&mut self) {
         let before = self.batches.len();
-        self.batches.retain(|batch| !batch.told || batch.maybe_appended || batch.in_flight.is_some());
+        self.batches.retain(|batch| !batch.is_reported || batch.maybe_appended || batch.in_flight.is_some());
         self.gap |= self.identity.is_some() && self.batches.len() != before;
     }
 
     /// Somebody else is asked next: there is no reason to wait.
-    pub(crate) fn hasten(&mut self) {
+    pub(crate) fn clear_backoff(&mut self) {
         self.not_before = Moment::default();
     }
 
     /// The connection is lost, or leads to nobody any more: everything in flight is sent again.
-    pub(crate) fn lost(&mut self) {
+    pub(crate) fn on_disconnect(&mut self) {
         for batch in self.batches.iter_mut().filter(|batch| batch.in_flight.is_some()) {
             batch.in_flight = None;
             batch.maybe_appended = true;
         }
         self.in_flight = 0;
         if self.identity.is_none() {
-            self.batches.retain(|batch| !batch.told);
+            self.batches.retain(|batch| !batch.is_reported);
         }
     }
 
@@ -402,27 +403,29 @@ impl Line {
         out: &mut Vec<Finished>,
     ) {
         let why = self.last_error.clone().or_else(|| why.cloned());
-        let mut place = 0;
-        while let Some(batch) = self.batches.get_mut(place).filter(|batch| batch.born.plus(timeout) <= now) {
-            let unsettled = batch.in_flight.is_some() || (batch.maybe_appended && self.identity.is_some());
-            let error = out_of_time(why.as_ref());
-            match (unsettled, batch.told) {
-                (true, true) => place += 1,
+        let mut index = 0;
+        while let Some(batch) = self.batches.get_mut(index).filter(|batch| batch.created.plus(timeout) <= now)
+        {
+            let is_unresolved =
+                batch.in_flight.is_some() || (batch.maybe_appended && self.identity.is_some());
+            let error = delivery_timeout_error(why.as_ref());
+            match (is_unresolved, batch.is_reported) {
+                (true, true) => index += 1,
                 (true, false) => {
-                    batch.told = true;
+                    batch.is_reported = true;
                     let tags = std::mem::take(&mut batch.tags);
                     let weight = batch.weight;
                     out.push(Finished { batch: batch.id, tags, weight, result: Err(error) });
-                    place += 1;
+                    index += 1;
                 }
                 (false, _) => {
                     self.gap |= self.identity.is_some();
-                    out.extend(self.finish(place, Err(error)));
+                    out.extend(self.finish(index, Err(error)));
                 }
             }
         }
         if !self.builder.is_empty() && self.open_since.plus(timeout) <= now {
-            out.push(self.discard_open(out_of_time(why.as_ref())));
+            out.push(self.discard_open(delivery_timeout_error(why.as_ref())));
         }
     }
 
@@ -446,9 +449,9 @@ impl Line {
 
     /// When the line must be looked at again, beside answers and links.
     pub(crate) fn deadline(&self, now: Moment, timeout: Duration) -> Option<Moment> {
-        let oldest = self.batches.iter().find(|batch| !batch.told).map(|batch| batch.born);
+        let oldest = self.batches.iter().find(|batch| !batch.is_reported).map(|batch| batch.created);
         let open = (!self.builder.is_empty()).then_some(self.open_since);
-        let expiry = earlier(oldest, open).map(|born| born.plus(timeout));
+        let expiry = earlier(oldest, open).map(|created| created.plus(timeout));
         let pause = Some(self.not_before).filter(|&at| at > now && !self.batches.is_empty());
         let linger = open.map(|since| since.plus(self.linger)).filter(|&at| at > now);
         earlier(expiry, earlier(pause, linger))
@@ -460,6 +463,6 @@ fn sequence(identity: Identity, base_sequence: i32) -> Sequence {
 }
 
 #[cold]
-fn out_of_time(why: Option<&Error>) -> Error {
+fn delivery_timeout_error(why: Option<&Error>) -> Error {
     expired("the record was not acked in time; it may be appended or not", why)
 }
