@@ -292,10 +292,10 @@ impl<B: IoBackend> Shard<B> {
     /// Commits a metadata change and waits until every shard follows it.
     async fn change(&self, command: &Command) -> Result<Outcome> {
         if command.settings().is_some_and(TopicSettings::has_texts) {
-            self.log.take_on(Feature::SettingsAsText).await?;
+            self.log.enable_feature(Feature::SettingsAsText).await?;
         }
         if matches!(command, Command::AlterTopic(alter) if alter.wants_large_batches()) {
-            self.log.take_on(Feature::LargeBatches).await?;
+            self.log.enable_feature(Feature::LargeBatches).await?;
         }
         if command.settings().is_some_and(TopicSettings::names_delay) {
             self.take_on_everywhere(Feature::Delays).await?;

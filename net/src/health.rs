@@ -92,7 +92,7 @@ fn cluster_overview<B: IoBackend>(shard: &Shard<B>, view: &MetadataView) -> Valu
         "lost_with": by_node(&status.lost_with),
         "voters": shard.voters().iter().map(|node| node.0).collect::<Vec<_>>(),
         "moving": view.partitions().filter(|partition| partition.reassignment.is_some()).count(),
-        "unfinalized": shard.unfinalized().map(Feature::what).collect::<Vec<_>>(),
+        "unfinalized": shard.unfinalized().map(Feature::description).collect::<Vec<_>>(),
         "replicas_missing": status.replicas_missing,
         "topics_with_one_replica": single["topics"],
         "topics_with_one_replica_count": single["count"],

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// Listeners of a node: native, Kafka, peers.
-const DOORS: usize = 3;
+const LISTENERS: usize = 3;
 
 /// So many nodes that reach each other where they listen. The first three form a cluster, which the others join.
 pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Member>> {
-    let addresses = address::free(count * DOORS)?;
-    let own = || (1..).zip(addresses.chunks(DOORS));
+    let addresses = address::free(count * LISTENERS)?;
+    let own = || (1..).zip(addresses.chunks(LISTENERS));
     let form: Vec<(u32, SocketAddr)> = own().take(NODES).map(|(number, at)| (number, at[2])).collect();
     let member = |(number, at): (u32, &[SocketAddr])| Member {
         number,
@@ -32,10 +32,10 @@ pub(super) fn members(dir: &Path, shards: u16, count: usize) -> Result<Vec<Membe
 
 /// Lets them reach each other over ways that can be cut and slowed.
 pub(super) fn connect(all: &mut [Member]) -> Result<Ways> {
-    let doors = all.iter().map(|_| address::listen()).collect::<Result<Vec<_>>>()?;
-    let reached = doors.iter().map(|door| door.local_addr()).collect::<std::io::Result<Vec<_>>>();
+    let listeners = all.iter().map(|_| address::listen()).collect::<Result<Vec<_>>>()?;
+    let reached = listeners.iter().map(|listener| listener.local_addr()).collect::<std::io::Result<Vec<_>>>();
     let reached = reached.map_err(|error| failed("cannot ask for a listener's port", error))?;
     let form: Vec<(u32, SocketAddr)> = (1..).zip(reached).collect();
     all.iter_mut().for_each(|member| member.form = form.clone());
-    Ways::open(doors.into_iter().zip(all.iter().map(|member| member.peer)).collect())
+    Ways::open(listeners.into_iter().zip(all.iter().map(|member| member.peer)).collect())
 }

@@ -39,15 +39,15 @@ pub(super) struct Ways(watch::Sender<State>);
 
 impl Ways {
     /// Opens the way to each node: where its peers call, and where it listens.
-    pub(super) fn open(doors: Vec<(std::net::TcpListener, SocketAddr)>) -> Result<Ways> {
+    pub(super) fn open(listeners: Vec<(std::net::TcpListener, SocketAddr)>) -> Result<Ways> {
         let at = |error| failed("the nodes cannot be connected", error);
         let (ways, state) = watch::channel(State::default());
-        doors.iter().try_for_each(|(door, _)| door.set_nonblocking(true)).map_err(at)?;
+        listeners.iter().try_for_each(|(listener, _)| listener.set_nonblocking(true)).map_err(at)?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
         let run_proxies = move || {
             runtime.block_on(async {
-                for (node, (door, listens)) in doors.into_iter().enumerate() {
-                    tokio::spawn(accept_loop(door, node, listens, state.clone()));
+                for (node, (listener, listens)) in listeners.into_iter().enumerate() {
+                    tokio::spawn(accept_loop(listener, node, listens, state.clone()));
                 }
                 let mut state = state;
                 while state.changed().await.is_ok() {}
@@ -69,16 +69,16 @@ impl Ways {
 }
 
 async fn accept_loop(
-    door: std::net::TcpListener,
+    listener: std::net::TcpListener,
     node: usize,
     listens: SocketAddr,
     ways: watch::Receiver<State>,
 ) -> io::Result<()> {
-    let (at, gone) = (door.local_addr()?, Arc::new(Notify::new()));
-    let mut door = TcpListener::from_std(door)?;
+    let (at, gone) = (listener.local_addr()?, Arc::new(Notify::new()));
+    let mut listener = TcpListener::from_std(listener)?;
     loop {
         tokio::select! {
-            accepted = door.accept() => {
+            accepted = listener.accept() => {
                 // A caller that is gone already is no reason to end.
                 if let Ok((caller, _)) = accepted {
                     tokio::spawn(proxy_connection(caller, (node, listens), ways.clone(), gone.clone()));
@@ -86,8 +86,8 @@ async fn accept_loop(
             }
             () = gone.notified() => {
                 // Where a process has ended nothing listens, and its peers go by that.
-                drop(door);
-                door = when_back(at, listens).await;
+                drop(listener);
+                listener = when_back(at, listens).await;
             }
         }
     }
@@ -97,9 +97,9 @@ async fn accept_loop(
 async fn when_back(at: SocketAddr, listens: SocketAddr) -> TcpListener {
     loop {
         if TcpStream::connect(listens).await.is_ok()
-            && let Ok(door) = TcpListener::bind(at).await
+            && let Ok(listener) = TcpListener::bind(at).await
         {
-            return door;
+            return listener;
         }
         sleep(LOOK_EVERY).await;
     }
@@ -167,11 +167,11 @@ mod tests {
 
     /// Node 1 calls node 2; gives both ends.
     fn connected() -> (Ways, std::net::TcpStream, std::net::TcpStream) {
-        let (door, node) = (address::listen().unwrap(), address::listen().unwrap());
-        let at = door.local_addr().unwrap();
+        let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
+        let at = listener.local_addr().unwrap();
         // Nobody calls node 1.
         let nobody = address::listen().unwrap();
-        let ways = Ways::open(vec![(nobody, at), (door, node.local_addr().unwrap())]).unwrap();
+        let ways = Ways::open(vec![(nobody, at), (listener, node.local_addr().unwrap())]).unwrap();
         let mut caller = std::net::TcpStream::connect(at).unwrap();
         let mut greeting = [7; GREETING_BYTES];
         greeting[NODE_AT..NODE_AT + 4].copy_from_slice(&1u32.to_le_bytes());
@@ -221,9 +221,9 @@ mod tests {
 
     #[test]
     fn nothing_listens_where_a_node_has_ended_until_it_is_back() {
-        let (door, node) = (address::listen().unwrap(), address::listen().unwrap());
-        let (at, listens) = (door.local_addr().unwrap(), node.local_addr().unwrap());
-        let _ways = Ways::open(vec![(door, listens)]).unwrap();
+        let (listener, node) = (address::listen().unwrap(), address::listen().unwrap());
+        let (at, listens) = (listener.local_addr().unwrap(), node.local_addr().unwrap());
+        let _ways = Ways::open(vec![(listener, listens)]).unwrap();
         drop(node);
         let refused = || {
             let mut caller = std::net::TcpStream::connect(at)?;

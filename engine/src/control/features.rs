@@ -45,7 +45,7 @@ impl<B: IoBackend> Control<B> {
                 None => silent.push(node.id),
             }
         }
-        let what: Vec<_> = Feature::finalized(features).map(Feature::what).collect();
+        let what: Vec<_> = Feature::finalized(features).map(Feature::description).collect();
         let what = what.join(" and ");
         let message = match (&older[..], &silent[..]) {
             ([], []) => return Ok(()),
@@ -77,7 +77,7 @@ impl<B: IoBackend> Shard<B> {
         let control = self.control_or_refuse()?;
         match control.metadata.with(Metadata::view).is_cluster() {
             true => self.finalize(feature as u64).await,
-            false => self.log.take_on(feature).await,
+            false => self.log.enable_feature(feature).await,
         }
     }
 
@@ -121,7 +121,7 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// As [`Shard::finalize`].
     pub async fn take_on_moves(&self, replaces: bool) -> Result<()> {
-        let (control, features) = (self.control_or_refuse()?, Feature::Moves as u64);
+        let (control, features) = (self.control_or_refuse()?, Feature::Reassignments as u64);
         let view = control.metadata.read(Metadata::view)?;
         if !view.is_cluster() {
             return Err(Error::new(
@@ -154,8 +154,8 @@ impl<B: IoBackend> Shard<B> {
         check_known(new)?;
         let is_final = new != 0 && FEATURES_BEFORE_JOURNAL_BYPASS & !view.features() == 0;
         for feature in Feature::finalized(new).chain(is_final.then_some(Feature::JournalBypass)) {
-            while let Err(error) = self.log.take_on(feature).await {
-                tracing::error!(%error, feature = feature.what(), "the directory cannot take on yet what the cluster uses");
+            while let Err(error) = self.log.enable_feature(feature).await {
+                tracing::error!(%error, feature = feature.description(), "the directory cannot take on yet what the cluster uses");
                 self.backend.sleep(AGAIN).await;
                 if self.closing.get() {
                     return Err(closing());

@@ -15,7 +15,7 @@ impl<B: IoBackend> Shard<B> {
     /// refused.
     pub(super) async fn take_on_large(&self, raft_group: RaftGroupId, bytes: usize) {
         if self.partition(raft_group).is_ok_and(|partition| self.lacks_format(&partition, bytes)) {
-            match self.log.take_on(Feature::LargeBatches).await {
+            match self.log.enable_feature(Feature::LargeBatches).await {
                 Ok(()) => self.log.journal().take_large(),
                 Err(error) => tracing::error!(%error, "the directory does not take on batches over 4 MiB"),
             }

@@ -21,7 +21,7 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         self.backend.sleep(STEP_DOWN_TIMEOUT).await;
-        let features = Feature::RenewedReplicas as u64;
+        let features = Feature::ReplicaReplacement as u64;
         propose(Command::FinalizeFeatures { features });
         while !corrupt.is_empty() && !self.closing.get() {
             self.copies.led_elsewhere.take();

@@ -113,5 +113,5 @@ async fn format(backend: &MemBackend, spec: &ShardLogSpec) {
         member: None,
     };
     superblock.create(backend, Path::new(DATA)).await.unwrap();
-    Superblock::take_on(backend, Path::new(DATA), Feature::Cluster).await.unwrap();
+    Superblock::enable_feature(backend, Path::new(DATA), Feature::Cluster).await.unwrap();
 }

@@ -37,7 +37,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
 /// The door for operators' tools. It is open before the node serves, and until the process ends.
-pub(crate) struct Door {
+pub(crate) struct HttpServer {
     /// Where it listens.
     pub(crate) address: SocketAddr,
     state: Arc<HttpState>,
@@ -57,12 +57,12 @@ struct HttpState {
     scraper: Mutex<Scraper>,
 }
 
-impl Door {
+impl HttpServer {
     /// Listens, and answers on a thread of its own.
     ///
     /// # Errors
     /// The address is taken or not ours, or there is no thread.
-    pub(crate) fn open(address: SocketAddr) -> Result<Door> {
+    pub(crate) fn open(address: SocketAddr) -> Result<HttpServer> {
         let failed = |error: std::io::Error| {
             let message = format!("cannot listen on {address} for HTTP: {error}; choose another with --http");
             Error::new(flumen_node::code_of_port(&error), message)
@@ -77,11 +77,11 @@ impl Door {
             .name("http".to_owned())
             .spawn(move || runtime.block_on(accept(listener, of_thread)))
             .map_err(failed)?;
-        Ok(Door { address, state, runtime: tasks })
+        Ok(HttpServer { address, state, runtime: tasks })
     }
 
     /// The node serves: from now on there is something to say.
-    pub(crate) fn show(&self, node: Arc<Handle>, mut native: SocketAddr) {
+    pub(crate) fn attach(&self, node: Arc<Handle>, mut native: SocketAddr) {
         match native {
             _ if !native.ip().is_unspecified() => {}
             SocketAddr::V4(_) => native.set_ip(Ipv4Addr::LOCALHOST.into()),

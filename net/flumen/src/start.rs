@@ -12,7 +12,7 @@ pub(crate) use signals::stop_on_signals;
 use crate::config::{Config, Loaded};
 use crate::exit::Exit;
 use crate::fit;
-use crate::http::Door;
+use crate::http::HttpServer;
 use crate::logging;
 use crate::machine::{self, Machine};
 use crate::print;
@@ -270,7 +270,7 @@ fn run(config: &Config) -> Result<Exit> {
     let stop = stop_on_signals()?;
     signals::outlive_habits()?;
     // Before the node: whoever asks meanwhile is told that it is starting.
-    let http = config.http.map(Door::open).transpose()?;
+    let http = config.http.map(HttpServer::open).transpose()?;
     let running = launch(config)?;
     let Some(Listening { native, kafka }) = running.ready_unless(&stop)? else {
         // Nothing is served yet, and the next start goes on from here, as after a crash: no core is waited for.
@@ -278,12 +278,12 @@ fn run(config: &Config) -> Result<Exit> {
         tracing::info!("told to end before the node served; the next start goes on from here");
         return Ok(Exit::Ok);
     };
-    if let Some(door) = &http {
-        door.show(running.handle.clone(), native);
+    if let Some(server) = &http {
+        server.attach(running.handle.clone(), native);
     }
     let kafka: Vec<String> = kafka.iter().map(ToString::to_string).collect();
     let kafka = if kafka.is_empty() { String::new() } else { format!(" kafka={}", kafka.join(",")) };
-    let http = http.map(|door| format!(" http={}", door.address)).unwrap_or_default();
+    let http = http.map(|server| format!(" http={}", server.address)).unwrap_or_default();
     let serving = format!("native={native}{kafka}{http} host={}", running.backend.name());
     print::out(&format!("ready {serving} data={}\n", config.data.display()));
     notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {serving}"))]);

@@ -3,7 +3,7 @@
 //! each take several.
 
 use crate::directory::{open_taken, take};
-use crate::kafka::Doors;
+use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, carry_wishes};
 use crate::peers::PeerSide;
 use crate::queues::run_queues;
@@ -147,8 +147,8 @@ async fn serve<B: IoBackend>(
     }
     drop(backend.spawn(retention.run()));
     drop(backend.spawn(run_queues(backend.clone(), router.clone(), control.clone(), common.handle.clone())));
-    let doors = open_doors(backend, common, &superblock, &control, channels).await?;
-    let kafka = doors.as_ref().map(Doors::addresses).unwrap_or_default();
+    let listeners = open_kafka_listeners(backend, common, &superblock, &control, channels).await?;
+    let kafka = listeners.as_ref().map(KafkaListeners::addresses).unwrap_or_default();
     let listening = Listening { native: listener.local_addr(), kafka };
     membership.announce(backend, common, &control, &listening).await;
     common.observer.ready(listening);
@@ -166,7 +166,7 @@ async fn serve<B: IoBackend>(
     }
     membership.close();
     listener.close();
-    doors.iter().for_each(Doors::close);
+    listeners.iter().for_each(KafkaListeners::close);
     channels.broadcast(|| Word::Stop);
     stalls.close().await;
     channels.wait_for_others_to_close().await;
@@ -205,21 +205,21 @@ fn inboxes<B: IoBackend>(
 }
 
 /// Listens for Kafka's clients, if the node speaks with them.
-async fn open_doors<B: IoBackend>(
+async fn open_kafka_listeners<B: IoBackend>(
     backend: &B,
     common: &Common,
     superblock: &Superblock,
     control: &Rc<Shard<B>>,
     channels: &Channels<B>,
-) -> Result<Option<Doors<B>>> {
+) -> Result<Option<KafkaListeners<B>>> {
     let Some(config) = &common.config.kafka else { return Ok(None) };
     let data = common.config.data.display().to_string();
     // Its addresses were free a moment ago: whoever took one may go again.
-    let doors = Doors::open(backend, config, common.cores, superblock, data).await;
-    let doors = doors.map_err(|error| Error::new(Code::Busy, error.message))?;
+    let listeners = KafkaListeners::open(backend, config, common.cores, superblock, data).await;
+    let listeners = listeners.map_err(|error| Error::new(Code::Busy, error.message))?;
     let handle = common.handle.clone();
-    doors.accept(control, common, channels, move || handle.is_stopped());
-    Ok(Some(doors))
+    listeners.accept(control, common, channels, move || handle.is_stopped());
+    Ok(Some(listeners))
 }
 
 async fn other_core<B: IoBackend>(

@@ -107,7 +107,7 @@ pub async fn back_up<B: IoBackend>(
     let first = &shards[0];
     let all = async {
         for feature in features(&view, &committed) {
-            first.log().take_on(feature).await?;
+            first.log().enable_feature(feature).await?;
         }
         first.keep_state(RaftGroupId::METADATA, &metadata).await?;
         let mut ends = BTreeMap::new();

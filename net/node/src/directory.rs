@@ -207,7 +207,7 @@ pub fn finalize<M: Machine>(machine: M, data: PathBuf) -> Result<bool> {
         let _lock = lock(&backend, &data).await?;
         let had =
             Superblock::load(&backend, &data).await?.is_some_and(|block| block.has(Feature::JournalBypass));
-        Superblock::take_on(&backend, &data, Feature::JournalBypass).await.map(|()| !had)
+        Superblock::enable_feature(&backend, &data, Feature::JournalBypass).await.map(|()| !had)
     })
 }
 

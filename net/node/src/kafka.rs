@@ -20,29 +20,29 @@ use std::sync::Arc;
 const ARRIVALS_MAX: usize = 4096;
 
 /// The Kafka side of one core.
-pub(crate) struct KafkaSide<B: IoBackend> {
+pub(crate) struct KafkaFrontend<B: IoBackend> {
     server: Rc<Server<B>>,
     incoming: LocalQueue<Arrival<B::Parts>>,
 }
 
-impl<B: IoBackend> KafkaSide<B> {
+impl<B: IoBackend> KafkaFrontend<B> {
     /// Begins to speak for a core that has `shard` among its own.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         shard: &Rc<Shard<B>>,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
-    ) -> KafkaSide<B> {
+    ) -> KafkaFrontend<B> {
         let (backend, channels) = (shard.backend(), channels.clone());
-        let pass_on = move |core, arrival| channels.send(core, Word::ServeKafka(arrival));
-        let server = Server::new(router.clone(), shard.clone(), pass_on);
+        let migrate = move |core, arrival| channels.send(core, Word::ServeKafka(arrival));
+        let server = Server::new(router.clone(), shard.clone(), migrate);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
         drop(backend.spawn(server.clone().run(incoming.clone())));
         drop(backend.spawn(server.clone().run_sweeper()));
-        KafkaSide { server, incoming }
+        KafkaFrontend { server, incoming }
     }
 
     /// Takes a connection for this core. With a full queue it is dropped.
-    pub(crate) fn take(&self, arrival: Arrival<B::Parts>) {
+    pub(crate) fn serve(&self, arrival: Arrival<B::Parts>) {
         drop(self.incoming.try_push(arrival));
     }
 
@@ -54,12 +54,12 @@ impl<B: IoBackend> KafkaSide<B> {
 }
 
 /// The doors of a node, on its first core.
-pub(crate) struct Doors<B: IoBackend> {
-    doors: Vec<Door<B>>,
+pub(crate) struct KafkaListeners<B: IoBackend> {
+    listeners: Vec<BoundListener<B>>,
 }
 
 /// One port that is listened on.
-struct Door<B: IoBackend> {
+struct BoundListener<B: IoBackend> {
     listener: Rc<B::Listener>,
     /// What is said to whoever comes through it.
     setup: Arc<Setup>,
@@ -67,7 +67,7 @@ struct Door<B: IoBackend> {
     core: Option<usize>,
 }
 
-impl<B: IoBackend> Doors<B> {
+impl<B: IoBackend> KafkaListeners<B> {
     /// Listens on every address: once, or once for each core on ports that follow each other. In a cluster a node is one broker,
     /// by its number.
     pub(crate) async fn open(
@@ -76,35 +76,35 @@ impl<B: IoBackend> Doors<B> {
         cores: usize,
         superblock: &Superblock,
         data: String,
-    ) -> Result<Doors<B>> {
+    ) -> Result<KafkaListeners<B>> {
         let member = superblock.member.as_ref();
-        let mut doors = Vec::new();
-        for (place, wanted) in config.listeners.iter().enumerate() {
+        let mut bound = Vec::new();
+        for (index, configured) in config.listeners.iter().enumerate() {
             let first = member.map_or(1, |member| member.node.0 as i32);
             let per_core = config.broker_per_core.then_some(cores);
-            let (listeners, brokers) = listen(backend, wanted, first, per_core).await?;
+            let (listeners, brokers) = listen(backend, configured, first, per_core).await?;
             let setup = Setup {
                 config: config.clone(),
                 node: member.map_or(NodeId::FIRST, |member| member.node),
-                listener: member.map(|_| place),
+                listener: member.map(|_| index),
                 brokers,
                 broker: 0,
                 cluster: cluster_id(superblock).to_string(),
                 data: data.clone(),
             };
-            doors.extend(listeners.into_iter().enumerate().map(|(core, listener)| Door {
+            bound.extend(listeners.into_iter().enumerate().map(|(core, listener)| BoundListener {
                 listener: Rc::new(listener),
                 setup: Arc::new(Setup { broker: core, ..setup.clone() }),
                 core: per_core.map(|_| core),
             }));
         }
-        Ok(Doors { doors })
+        Ok(KafkaListeners { listeners: bound })
     }
 
     /// Where the first broker of each listener is.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let first = self.doors.iter().filter(|door| door.core.is_none_or(|core| core == 0));
-        first.map(|door| door.listener.local_addr()).collect()
+        let first = self.listeners.iter().filter(|port_index| port_index.core.is_none_or(|core| core == 0));
+        first.map(|port_index| port_index.listener.local_addr()).collect()
     }
 
     /// Accepts until [`Doors::close`]. Each core gets the connections of its own door, or all take turns.
@@ -116,7 +116,7 @@ impl<B: IoBackend> Doors<B> {
         closing: impl Fn() -> bool + Clone + 'static,
     ) {
         let cores = common.cores;
-        for Door { listener, setup, core } in &self.doors {
+        for BoundListener { listener, setup, core } in &self.listeners {
             let (channels, core) = (channels.clone(), *core);
             let send = move |count: usize, arrival| {
                 channels.send(core.unwrap_or(count % cores), Word::ServeKafka(arrival));
@@ -129,7 +129,7 @@ impl<B: IoBackend> Doors<B> {
 
     /// Frees the ports.
     pub(crate) fn close(&self) {
-        self.doors.iter().for_each(|door| door.listener.close());
+        self.listeners.iter().for_each(|port_index| port_index.listener.close());
     }
 }
 
@@ -141,17 +141,17 @@ async fn listen<B: IoBackend>(
     cores: Option<usize>,
 ) -> Result<(Vec<B::Listener>, Vec<Broker>)> {
     let (mut listeners, mut brokers) = (Vec::new(), Vec::new());
-    for door in 0..cores.unwrap_or(1) as u16 {
+    for port_index in 0..cores.unwrap_or(1) as u16 {
         let mut address = *listen;
         if address.port() != 0 {
-            address.set_port(address.port().saturating_add(door));
+            address.set_port(address.port().saturating_add(port_index));
         }
         let listener = ports::listen_for_kafka(backend, address).await?;
         let bound = listener.local_addr();
         let port = advertised.as_ref().and_then(|told| told.port);
-        let port = port.map_or(bound.port(), |port| port.saturating_add(door));
+        let port = port.map_or(bound.port(), |port| port.saturating_add(port_index));
         let backend = advertised.as_ref().map_or_else(|| bound.ip().to_string(), |told| told.host.clone());
-        brokers.push(Broker { id: first + i32::from(door), host: backend, port });
+        brokers.push(Broker { id: first + i32::from(port_index), host: backend, port });
         listeners.push(listener);
     }
     Ok((listeners, brokers))

@@ -5,7 +5,7 @@ use crate::Listening;
 use crate::assembly::Common;
 use crate::cluster::{self, ClusterConfig, identity, reached};
 use crate::join::{Inquirer, InquiryHandler};
-use crate::peers::{PeerSide, keep_members, open_door};
+use crate::peers::{PeerSide, keep_members, open_peer_listener};
 use crate::replace::give_numbers;
 use crate::word::Channels;
 use flumen_cores::{ChangeMetadata, Router};
@@ -21,7 +21,7 @@ use flumen_log::superblock::{
 };
 use flumen_model::node::limits::REPLICAS_MAX;
 use flumen_model::{Code, Error, NodeId, Result, UnixMillis};
-use flumen_peers::{Door, Roster};
+use flumen_peers::{PeerListener, Roster};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) struct Membership<B: IoBackend> {
 struct Place<B: IoBackend> {
     config: ClusterConfig,
     peers: Rc<PeerSide<B>>,
-    door: Rc<Door<B>>,
+    listener: Rc<PeerListener<B>>,
 }
 
 impl<B: IoBackend> Membership<B> {
@@ -70,14 +70,14 @@ impl<B: IoBackend> Membership<B> {
         let peers = Rc::new(PeerSide::new(cluster, &superblock));
         // Those who know this node from before call at once.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
-        let door = open_door(backend, common, cluster, peers.roster(), channels).await?;
+        let listener = open_peer_listener(backend, common, cluster, peers.roster(), channels).await?;
         common.observer.waiting_for_peers();
         let is_over = || common.handle.is_stopped();
         let superblock = cluster::join(backend, &common.config, cluster, &peers, superblock, is_over).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
         peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
-        Ok(Membership { superblock, cluster: Some(Place { config: cluster.clone(), peers, door }) })
+        Ok(Membership { superblock, cluster: Some(Place { config: cluster.clone(), peers, listener }) })
     }
 
     /// The directory as it is now.
@@ -130,7 +130,7 @@ impl<B: IoBackend> Membership<B> {
             shard,
             router: Rc::downgrade(router),
         });
-        place.door.connect_clerk(move |who, question| handler.clone().answer(who, question));
+        place.listener.set_inquiry_handler(move |who, question| handler.clone().answer(who, question));
         let roster = place.peers.roster().clone();
         drop(backend.spawn(give_numbers(backend.clone(), common.clone(), router.clone(), roster)));
         drop(backend.spawn(give_birth(
@@ -178,7 +178,7 @@ impl<B: IoBackend> Membership<B> {
 
     /// Lets nobody in any more.
     pub(crate) fn close(&self) {
-        self.cluster.iter().for_each(|place| place.door.close());
+        self.cluster.iter().for_each(|place| place.listener.close());
     }
 }
 

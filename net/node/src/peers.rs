@@ -13,7 +13,7 @@ use flumen_engine::{Answer, Peers, Records, Shard, Sources};
 use flumen_io::IoBackend;
 use flumen_log::superblock::{FEATURES_OF_MEMBERS, Superblock};
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
-use flumen_peers::{Asker, Audience, Door, Handoff, Identity, Links, Member, Roster};
+use flumen_peers::{Asker, Audience, Handoff, Identity, Links, Member, PeerListener, Roster};
 use flumen_replication::{Message, ReplicaId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -253,20 +253,20 @@ impl<B: IoBackend> Sources for Copies<B> {
 }
 
 /// Opens the door for other nodes, on the first core.
-pub(crate) async fn open_door<B: IoBackend>(
+pub(crate) async fn open_peer_listener<B: IoBackend>(
     backend: &B,
     common: &Common,
     cluster: &ClusterConfig,
     roster: &Rc<Roster>,
     channels: &Channels<B>,
-) -> Result<Rc<Door<B>>> {
+) -> Result<Rc<PeerListener<B>>> {
     let (cores, to) = (common.cores, channels.clone());
     let send = move |handoff: Handoff<B::Parts>| {
         to.send(usize::from(handoff.shard.0) % cores, Word::ServePeer(handoff));
     };
-    let door = Door::open(backend.clone(), roster.clone(), cluster.listen, send).await?;
-    drop(backend.spawn(door.clone().run()));
-    Ok(door)
+    let listener = PeerListener::open(backend.clone(), roster.clone(), cluster.listen, send).await?;
+    drop(backend.spawn(listener.clone().run()));
+    Ok(listener)
 }
 
 /// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.

@@ -3,7 +3,7 @@
 use crate::assembly::Common;
 use crate::cluster::cluster_id;
 use crate::directory::shard_spec;
-use crate::kafka::KafkaSide;
+use crate::kafka::KafkaFrontend;
 use crate::peers::PeerSide;
 use crate::word::{Channels, Word};
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
@@ -34,7 +34,7 @@ struct Stall<B: IoBackend> {
 pub(crate) struct Stalls<B: IoBackend> {
     stalls: BTreeMap<ShardId, Stall<B>>,
     router: Rc<Router<B>>,
-    kafka: Option<KafkaSide<B>>,
+    kafka: Option<KafkaFrontend<B>>,
     /// Links to other nodes, if there are any.
     peers: Option<Rc<PeerSide<B>>>,
     /// Connections of the node.
@@ -77,7 +77,7 @@ impl<B: IoBackend> Stalls<B> {
         }
         if common.config.kafka.is_some() {
             let own = opened.stalls.values().next().expect("a core has a shard");
-            opened.kafka = Some(KafkaSide::begin(&own.shard, &opened.router, channels));
+            opened.kafka = Some(KafkaFrontend::start(&own.shard, &opened.router, channels));
         }
         Ok(opened)
     }
@@ -111,7 +111,7 @@ impl<B: IoBackend> Stalls<B> {
             }
             Word::ServeKafka(arrival) => {
                 if let Some(kafka) = &self.kafka {
-                    kafka.take(arrival);
+                    kafka.serve(arrival);
                 }
             }
             Word::Members(members, finalized) => {
@@ -134,7 +134,7 @@ impl<B: IoBackend> Stalls<B> {
             incoming.close();
             server.close();
         }
-        self.kafka.iter().for_each(KafkaSide::close);
+        self.kafka.iter().for_each(KafkaFrontend::close);
         self.router.close();
         self.stalls.values().for_each(|stall| stall.shard.close());
         for stall in self.stalls.values() {

@@ -2,9 +2,9 @@
 //! and answers go back. Whoever asks for more than there is room for is not read for a while.
 
 use crate::connection::{Connection, closed};
-use crate::door::Handoff;
 use crate::frame::{self, HEADER_BYTES, RECEIVE_BYTES};
 use crate::links::Links;
+use crate::listener::Handoff;
 use bytes::Bytes;
 use flumen_io::local::{LocalQueue, Notify};
 use flumen_io::{IoBackend, Stream};

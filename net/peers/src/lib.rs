@@ -14,7 +14,6 @@
 #![forbid(unsafe_code)]
 
 mod connection;
-mod door;
 mod frame;
 #[doc(hidden)]
 pub mod fuzz_targets;
@@ -23,15 +22,16 @@ mod hello;
 mod inlet;
 mod link;
 mod links;
+mod listener;
 mod outgoing;
 mod roster;
 mod secret;
 #[cfg(test)]
 mod tests;
 
-pub use door::{Door, Handoff};
 pub use hello::{inquire, introduce, recognize};
 pub use inlet::Asker;
 pub use links::{Audience, Links};
+pub use listener::{Handoff, PeerListener};
 pub use roster::{Identity, Member, Roster};
 pub use secret::Secret;

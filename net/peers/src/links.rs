@@ -2,10 +2,10 @@
 //! as many as they open. Sending never waits and never calls back.
 
 use crate::connection::closed;
-use crate::door::Handoff;
 use crate::greeting::refused;
 use crate::inlet::{self, Asker};
 use crate::link::Link;
+use crate::listener::Handoff;
 use crate::roster::Roster;
 use bytes::Bytes;
 use flumen_io::IoBackend;

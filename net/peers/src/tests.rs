@@ -10,7 +10,7 @@ mod real;
 mod requests;
 mod strangers;
 
-use crate::{Asker, Audience, Door, Identity, Links, Member, Roster, Secret};
+use crate::{Asker, Audience, Identity, Links, Member, PeerListener, Roster, Secret};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_io::{IoBackend, Machine};
@@ -135,7 +135,7 @@ struct Node<B: IoBackend> {
     roster: Rc<Roster>,
     ears: Rc<Ears>,
     links: Rc<Links<B>>,
-    door: Rc<Door<B>>,
+    listener: Rc<PeerListener<B>>,
 }
 
 impl<B: IoBackend> Node<B> {
@@ -143,11 +143,12 @@ impl<B: IoBackend> Node<B> {
         let (roster, ears) = (Rc::new(Roster::new(me, secret)), Rc::new(Ears::default()));
         let links = Links::new(backend.clone(), roster.clone(), ears.clone());
         let inside = links.clone();
-        let door =
-            Door::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| inside.serve(handoff));
-        let door = door.await.expect("loopback needs no secret");
-        drop(backend.spawn(door.clone().run()));
-        Node { id: me.node.unwrap_or_default(), roster, ears, links, door }
+        let listener = PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
+            inside.serve(handoff)
+        });
+        let listener = listener.await.expect("loopback needs no secret");
+        drop(backend.spawn(listener.clone().run()));
+        Node { id: me.node.unwrap_or_default(), roster, ears, links, listener }
     }
 
     fn send(&self, to: &Node<B>, messages: impl IntoIterator<Item = Message>) {
@@ -164,14 +165,14 @@ impl<B: IoBackend> Node<B> {
             Member {
                 directory: self.roster.me().directory,
                 is_later: false,
-                addresses: vec![self.door.address()],
+                addresses: vec![self.listener.address()],
             },
         )
     }
 
     fn close(&self) {
         self.links.close();
-        self.door.close();
+        self.listener.close();
     }
 }
 

@@ -13,7 +13,7 @@ use super::helper::Helper;
 use super::reactor::Reactor;
 use super::spin::Spin;
 use super::timers::{self, Timers};
-use super::wake::{self, Door};
+use super::wake::{self, WakeQueue};
 use crate::check::OnDrop;
 use crate::real::senses::mono;
 use crate::traits::Mono;
@@ -42,7 +42,7 @@ pub(crate) struct Core {
     pub(super) reactor: Reactor,
     pub(super) timers: Timers,
     pub(super) helper: Helper,
-    door: Arc<Door>,
+    wake_queue: Arc<WakeQueue>,
     spin: Spin,
     /// Every task that has not ended, to end them with the core.
     tasks: RefCell<Slab<Waker>>,
@@ -57,12 +57,12 @@ impl Core {
         helper: Helper,
         spin: Duration,
     ) -> io::Result<Rc<Core>> {
-        let door = Door::of_this_thread()?;
+        let wake_queue = WakeQueue::of_this_thread()?;
         Ok(Rc::new(Core {
-            reactor: reactor(door.event())?,
+            reactor: reactor(wake_queue.event())?,
             timers: Timers::default(),
             helper,
-            door,
+            wake_queue,
             spin: Spin::new(spin),
             tasks: RefCell::default(),
             yielded: RefCell::default(),
@@ -84,8 +84,8 @@ impl Core {
             drop(waker);
         });
         let future = Ending { future, ended };
-        let door = Arc::clone(&self.door);
-        let (task, wait) = async_task::spawn_local(future, move |task| door.schedule(task));
+        let wake_queue = Arc::clone(&self.wake_queue);
+        let (task, wait) = async_task::spawn_local(future, move |task| wake_queue.schedule(task));
         entry.insert(task.waker());
         drop(tasks);
         task.schedule();
@@ -128,7 +128,7 @@ impl Core {
         self.end_tasks();
         self.reactor.drain();
         self.helper.end();
-        Door::leave();
+        WakeQueue::leave();
     }
 
     fn run_ready(&self) {
@@ -152,7 +152,7 @@ impl Core {
         if self.timers.next().is_some() {
             self.timers.fire(mono());
         }
-        self.door.take_woken();
+        self.wake_queue.take_woken();
         let yielded = self.yielded.borrow_mut().pop_front();
         if let Some(waker) = yielded {
             waker.wake();
@@ -172,7 +172,7 @@ impl Core {
             }
         }
         let since = mono();
-        self.door.while_asleep(|| {
+        self.wake_queue.while_asleep(|| {
             let limit = self.timers.next().map(|due| due.since(since));
             self.reactor.wait(limit);
         });
@@ -185,7 +185,7 @@ impl Core {
     fn spin(&self) -> bool {
         let start = mono();
         loop {
-            if wake::ready_len() > 0 || self.door.has_woken() {
+            if wake::ready_len() > 0 || self.wake_queue.has_woken() {
                 return true;
             }
             if self.reactor.look() {
@@ -208,7 +208,7 @@ impl Core {
             let wakers: Vec<Waker> = self.tasks.borrow().iter().map(|(_, waker)| waker.clone()).collect();
             wakers.into_iter().for_each(Waker::wake);
             // A task that another thread wakes right now arrives a moment later.
-            self.door.take_woken();
+            self.wake_queue.take_woken();
             while let Some(task) = wake::next_ready() {
                 drop(task);
             }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 thread_local! {
     /// The door of the core that runs on this thread; only compared, never followed.
-    static HERE: Cell<*const Door> = const { Cell::new(std::ptr::null()) };
+    static CURRENT: Cell<*const WakeQueue> = const { Cell::new(std::ptr::null()) };
     /// Tasks of this core that can go on.
     static READY: RefCell<VecDeque<Runnable>> = const { RefCell::new(VecDeque::new()) };
 }
@@ -28,15 +28,15 @@ pub(super) fn ready_len() -> usize {
 }
 
 /// A core's door for other threads.
-pub(super) struct Door {
+pub(super) struct WakeQueue {
     woken: SegQueue<Runnable>,
     asleep: AtomicBool,
     event: OwnedFd,
 }
 
-impl Door {
+impl WakeQueue {
     /// The door of the core on this thread, which it keeps until [`Door::leave`].
-    pub(super) fn of_this_thread() -> io::Result<Arc<Door>> {
+    pub(super) fn of_this_thread() -> io::Result<Arc<WakeQueue>> {
         // SAFETY: takes no pointers.
         let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
         if event < 0 {
@@ -44,14 +44,15 @@ impl Door {
         }
         // SAFETY: the descriptor is new, and nobody else's.
         let event = unsafe { OwnedFd::from_raw_fd(event) };
-        let door = Arc::new(Door { woken: SegQueue::new(), asleep: AtomicBool::new(false), event });
-        HERE.set(Arc::as_ptr(&door));
-        Ok(door)
+        let wake_queue =
+            Arc::new(WakeQueue { woken: SegQueue::new(), asleep: AtomicBool::new(false), event });
+        CURRENT.set(Arc::as_ptr(&wake_queue));
+        Ok(wake_queue)
     }
 
     /// The thread's core has ended.
     pub(super) fn leave() {
-        HERE.set(std::ptr::null());
+        CURRENT.set(std::ptr::null());
     }
 
     /// What the reactor must watch while the core sleeps. Nobody reads it: every event counts by itself.
@@ -61,7 +62,7 @@ impl Door {
 
     /// Makes a task of this core ready, from any thread.
     pub(super) fn schedule(self: &Arc<Self>, task: Runnable) {
-        if HERE.get() == Arc::as_ptr(self) {
+        if CURRENT.get() == Arc::as_ptr(self) {
             return READY.with_borrow_mut(|ready| ready.push_back(task));
         }
         self.woken.push(task);
@@ -106,8 +107,12 @@ mod tests {
     use std::task::{Poll, Waker};
 
     /// A task of this thread's door that waits `times` and tells its waker each time.
-    fn spawned(door: &Arc<Door>, times: usize, tell: mpsc::Sender<Waker>) -> async_task::Task<usize> {
-        let (schedule, mut done) = (Arc::clone(door), 0);
+    fn spawned(
+        wake_queue: &Arc<WakeQueue>,
+        times: usize,
+        tell: mpsc::Sender<Waker>,
+    ) -> async_task::Task<usize> {
+        let (schedule, mut done) = (Arc::clone(wake_queue), 0);
         let waits = poll_fn(move |cx| {
             if done == times {
                 return Poll::Ready(done);
@@ -129,33 +134,33 @@ mod tests {
 
     #[test]
     fn a_task_that_another_thread_wakes_goes_on_at_home() {
-        let door = Door::of_this_thread().expect("there are descriptors");
+        let wake_queue = WakeQueue::of_this_thread().expect("there are descriptors");
         let (tell, wakers) = mpsc::channel();
-        let wait = spawned(&door, 3, tell);
+        let wait = spawned(&wake_queue, 3, tell);
         run_all();
         let waker = std::thread::spawn(move || wakers.into_iter().for_each(Waker::wake));
         while !wait.is_finished() {
             // Asleep is whoever waits for the event.
-            door.while_asleep(std::thread::yield_now);
-            door.take_woken();
+            wake_queue.while_asleep(std::thread::yield_now);
+            wake_queue.take_woken();
             run_all();
         }
         drop(wait);
         waker.join().expect("it only wakes");
-        Door::leave();
+        WakeQueue::leave();
     }
 
     #[test]
     fn a_waker_may_outlive_its_task_and_its_core() {
-        let door = Door::of_this_thread().expect("there are descriptors");
+        let wake_queue = WakeQueue::of_this_thread().expect("there are descriptors");
         let (tell, wakers) = mpsc::channel();
-        let wait = spawned(&door, 1, tell);
+        let wait = spawned(&wake_queue, 1, tell);
         run_all();
         let waker = wakers.recv().expect("it was polled");
         drop(wait);
         run_all();
-        Door::leave();
-        drop(door);
+        WakeQueue::leave();
+        drop(wake_queue);
         std::thread::spawn(move || waker.wake()).join().expect("it only wakes");
     }
 }

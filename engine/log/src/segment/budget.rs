@@ -1,12 +1,12 @@
 //! The read budget: how many bytes all readers of a core together have in flight to the device. In-flight bytes,
 //! not rate, decide how much catch-up readers hurt appends. Never counts what is already in memory.
 
-use super::gate::{Gate, Permit};
+use super::gate::{Permit, Semaphore};
 
 /// Counts in-flight read bytes; waits, first come first served, while they are used up.
 #[derive(Clone)]
 pub struct ReadBudget {
-    gate: Gate,
+    gate: Semaphore,
     bytes_in_flight_max: usize,
     request_bytes: usize,
     pub(super) is_idle: bool,
@@ -16,7 +16,7 @@ impl ReadBudget {
     /// A budget of `bytes_in_flight_max` bytes, read in requests of `request_bytes`.
     pub fn new(bytes_in_flight_max: usize, request_bytes: usize) -> ReadBudget {
         ReadBudget {
-            gate: Gate::new(bytes_in_flight_max),
+            gate: Semaphore::new(bytes_in_flight_max),
             bytes_in_flight_max,
             request_bytes,
             is_idle: false,
@@ -41,6 +41,6 @@ impl ReadBudget {
 
     /// Waits until `bytes` more may be in flight.
     pub(crate) async fn take(&self, bytes: usize) -> Permit {
-        self.gate.enter(bytes).await
+        self.gate.acquire(bytes).await
     }
 }

@@ -147,7 +147,7 @@ impl<B: IoBackend> Segments<B> {
     /// Removes the files of the partition's directory that belong to no segment: leftovers of a crash or of a fill that
     /// failed. At boot it comes after [`Segments::trim`]. What the journal refers to stays.
     pub async fn remove_orphans(&self, backend: &B) -> Result<()> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         if self.staged.borrow().is_some() || self.inner().retired {
             // Some are no leftovers, or another replica's by now: all of them stay until the next boot.
             return Ok(());

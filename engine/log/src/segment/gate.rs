@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 /// Shared permits.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct Semaphore {
     state: Rc<RefCell<State>>,
 }
 
@@ -26,11 +26,11 @@ struct Waiter {
     waker: Waker,
 }
 
-impl Gate {
+impl Semaphore {
     /// A gate with `total` permits, at least one.
-    pub(crate) fn new(total: usize) -> Gate {
+    pub(crate) fn new(total: usize) -> Semaphore {
         let total = total.max(1);
-        Gate {
+        Semaphore {
             state: Rc::new(RefCell::new(State {
                 total,
                 free: total,
@@ -41,27 +41,27 @@ impl Gate {
     }
 
     /// Waits for `permits`; more than there are in all counts as all.
-    pub(crate) fn enter(&self, permits: usize) -> Enter {
+    pub(crate) fn acquire(&self, permits: usize) -> Acquire {
         let permits = permits.min(self.state.borrow().total);
-        Enter { gate: self.clone(), permits, ticket: None, done: false }
+        Acquire { semaphore: self.clone(), permits, ticket: None, done: false }
     }
 }
 
 /// The wait for permits.
-pub(crate) struct Enter {
-    gate: Gate,
+pub(crate) struct Acquire {
+    semaphore: Semaphore,
     permits: usize,
     ticket: Option<u64>,
     done: bool,
 }
 
-impl Future for Enter {
+impl Future for Acquire {
     type Output = Permit;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
         assert!(!self.done, "a wait that has ended is not polled again");
-        let gate = self.gate.clone();
-        let mut state = gate.state.borrow_mut();
+        let semaphore = self.semaphore.clone();
+        let mut state = semaphore.state.borrow_mut();
         let first = match self.ticket {
             Some(ticket) => state.waiting.front().is_some_and(|front| front.ticket == ticket),
             None => state.waiting.is_empty(),
@@ -74,7 +74,7 @@ impl Future for Enter {
             }
             self.done = true;
             drop(state);
-            return Poll::Ready(Permit { gate, permits: self.permits });
+            return Poll::Ready(Permit { semaphore, permits: self.permits });
         }
         let waker = cx.waker().clone();
         match self.ticket {
@@ -93,10 +93,10 @@ impl Future for Enter {
     }
 }
 
-impl Drop for Enter {
+impl Drop for Acquire {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let mut state = self.gate.state.borrow_mut();
+        let mut state = self.semaphore.state.borrow_mut();
         state.waiting.retain(|waiter| waiter.ticket != ticket);
         // Whoever is first now may already have room.
         state.wake_first();
@@ -113,13 +113,13 @@ impl State {
 
 /// Permits in use; they come back when this is dropped.
 pub(crate) struct Permit {
-    gate: Gate,
+    semaphore: Semaphore,
     permits: usize,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.gate.state.borrow_mut();
+        let mut state = self.semaphore.state.borrow_mut();
         state.free += self.permits;
         state.wake_first();
     }
@@ -129,7 +129,7 @@ impl Drop for Permit {
 mod tests {
     use super::*;
 
-    fn poll(enter: &mut Enter) -> Option<Permit> {
+    fn poll(enter: &mut Acquire) -> Option<Permit> {
         match Pin::new(enter).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(permit) => Some(permit),
             Poll::Pending => None,
@@ -138,10 +138,10 @@ mod tests {
 
     #[test]
     fn permits_are_given_first_come_first_served() {
-        let gate = Gate::new(4);
-        let held = poll(&mut gate.enter(3)).expect("room");
-        let mut large = gate.enter(4);
-        let mut small = gate.enter(1);
+        let semaphore = Semaphore::new(4);
+        let held = poll(&mut semaphore.acquire(3)).expect("room");
+        let mut large = semaphore.acquire(4);
+        let mut small = semaphore.acquire(1);
         assert!(poll(&mut large).is_none());
         assert!(poll(&mut small).is_none(), "one permit is free, but the large one was first");
         drop(held);
@@ -153,10 +153,10 @@ mod tests {
 
     #[test]
     fn a_dropped_waiter_lets_the_next_one_in() {
-        let gate = Gate::new(2);
-        let held = poll(&mut gate.enter(1)).expect("room");
-        let mut large = gate.enter(2);
-        let mut small = gate.enter(1);
+        let semaphore = Semaphore::new(2);
+        let held = poll(&mut semaphore.acquire(1)).expect("room");
+        let mut large = semaphore.acquire(2);
+        let mut small = semaphore.acquire(1);
         assert!(poll(&mut large).is_none());
         assert!(poll(&mut small).is_none());
         drop(large);
@@ -166,10 +166,10 @@ mod tests {
 
     #[test]
     fn more_than_there_is_counts_as_all() {
-        let gate = Gate::new(2);
-        let all = poll(&mut gate.enter(100)).expect("all are free");
-        assert!(poll(&mut gate.enter(1)).is_none());
+        let semaphore = Semaphore::new(2);
+        let all = poll(&mut semaphore.acquire(100)).expect("all are free");
+        assert!(poll(&mut semaphore.acquire(1)).is_none());
         drop(all);
-        assert!(poll(&mut gate.enter(1)).is_some());
+        assert!(poll(&mut semaphore.acquire(1)).is_some());
     }
 }

@@ -17,7 +17,7 @@ impl<B: IoBackend> Segments<B> {
     /// Begins a part: segments for missing records. One at a time; it ends with [`Segments::end_part`].
     pub async fn begin_staging(&self) -> Rc<Segments<B>> {
         // Not while files that belong to nobody are looked for.
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         let SegmentsSpec { dir, seed, open_files } = &self.spec;
         let spec = SegmentsSpec { dir: dir.clone(), seed: *seed, open_files: open_files.clone() };
         let staged = Rc::new(Segments::empty(spec));
@@ -37,7 +37,7 @@ impl<B: IoBackend> Segments<B> {
     /// [`Code::DiskFull`] while not all is spread, or what the disk says.
     pub async fn finish(&self, backend: &B) -> Result<()> {
         {
-            let _turn = self.turn.enter(1).await;
+            let _write_lock = self.write_lock.acquire(1).await;
             self.check_failed()?;
             if self.inner().retired {
                 return Ok(());
@@ -55,7 +55,7 @@ impl<B: IoBackend> Segments<B> {
 
     /// Takes over the segments of a finished part; false while batches from before it are in no segment yet.
     pub async fn merge_staged(&self, backend: &B, staged: &Segments<B>) -> Result<bool> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         if self.inner().retired {
             return Ok(true);

@@ -50,7 +50,7 @@ pub(crate) use delete::list;
 pub use delete::{delete_all, empty_trash, move_to_trash};
 pub use files::OpenFiles;
 pub(crate) use files::write_failed;
-pub(crate) use gate::Gate;
+pub(crate) use gate::Semaphore;
 pub use index_file::fuzz_index;
 pub use repair::Repaired;
 pub use retained::DeletedPrefix;

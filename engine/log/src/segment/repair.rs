@@ -44,7 +44,7 @@ impl<B: IoBackend> Segments<B> {
         if fault.file != path || fault.lack.is_some() {
             return Err(fault);
         }
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
         let (findings, patch) = self.scan_segment(backend, budget, view).await;
         if let Some(corruption) = findings.corruptions.iter().find(|corruption| !corruption.in_index) {
@@ -68,7 +68,7 @@ impl<B: IoBackend> Segments<B> {
     /// # Errors
     /// What the disk says; what was done until then stays and is right.
     pub async fn repair(&self, backend: &B, budget: &ReadBudget, log_start: Offset) -> Result<Repaired> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let mut repaired = Repaired::default();
         for view in self.views() {
@@ -88,7 +88,7 @@ impl<B: IoBackend> Segments<B> {
         base_offset: u64,
         log_start: Offset,
     ) -> Result<()> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let Some(view) = self.view_of(base_offset) else { return Ok(()) };
         self.repair_segment(backend, budget, view, log_start.0, &mut Repaired::default()).await

@@ -45,7 +45,7 @@ impl<B: IoBackend> Segments<B> {
         log_start: Offset,
     ) -> Result<Option<(Offset, Offset)>> {
         loop {
-            let _turn = self.turn.enter(1).await;
+            let _write_lock = self.write_lock.acquire(1).await;
             self.check_failed()?;
             let first =
                 self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
@@ -99,7 +99,7 @@ impl<B: IoBackend> Segments<B> {
     /// # Errors
     /// [`Code::Corrupt`] for batches that do not fit there, and nothing is written; else what the disk says.
     pub async fn rewrite(&self, backend: &B, batches: &[BatchRef], end: Offset) -> Result<()> {
-        let turn = self.turn.enter(1).await;
+        let write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let first =
             self.inner().rewrites.first_key_value().map(|(base_offset, known)| (*base_offset, *known));
@@ -124,7 +124,7 @@ impl<B: IoBackend> Segments<B> {
         let rest = RewriteRange { next_offset: end.0, position, ..range };
         self.inner_mut().rewrites.insert(base_offset, Some(rest));
         if is_last {
-            drop(turn);
+            drop(write_lock);
             self.sync(backend).await?;
             // There may be more in this segment.
             self.inner_mut().rewrites.insert(base_offset, None);

@@ -6,7 +6,7 @@ use super::active::ActiveSegment;
 use super::ahead::BypassState;
 use super::cache::Cache;
 use super::files::{FileKind, OpenFiles, path};
-use super::gate::Gate;
+use super::gate::Semaphore;
 use super::lost::LostRanges;
 use super::names::SyncEpoch;
 use super::rewrite::RewriteRange;
@@ -68,7 +68,7 @@ pub struct Segments<B: IoBackend> {
     pub(super) owner: u64,
     inner: RefCell<Inner>,
     /// One at a time spreads, syncs, trims or rebuilds.
-    pub(super) turn: Gate,
+    pub(super) write_lock: Semaphore,
     /// A run is on its way no more.
     pub(super) bypass_done: Notify,
     /// Records that were missing, on their way into this directory.
@@ -176,7 +176,7 @@ impl<B: IoBackend> Segments<B> {
             spec,
             owner,
             inner: RefCell::new(inner),
-            turn: Gate::new(1),
+            write_lock: Semaphore::new(1),
             bypass_done: Notify::new(),
             staged: part,
         }
@@ -337,7 +337,7 @@ impl<B: IoBackend> Segments<B> {
         if let Some(part) = part {
             Box::pin(part.retire()).await;
         }
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.inner_mut().retired = true;
         self.wait_for_bypass_writes().await;
         self.spec.open_files.forget_owner(self.owner);

@@ -63,7 +63,7 @@ impl<H: IoBackend> Segments<H> {
         if !force && self.unflushed_bytes() < CHUNK_BYTES as u64 {
             return Ok(FlushStats::default());
         }
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let mut done = FlushStats::default();
         if self.inner().retired {

@@ -25,7 +25,7 @@ impl<B: IoBackend> Segments<B> {
     /// Makes everything spread so far durable: files, index blocks, names. After an error nobody knows what is on
     /// disk: this partition's log has failed, and neither spreads nor syncs again before a restart.
     pub async fn sync(&self, backend: &B) -> Result<()> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         if self.inner().retired {
             return Ok(());

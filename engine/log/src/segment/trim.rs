@@ -22,7 +22,7 @@ impl<B: IoBackend> Segments<B> {
     /// gone: so trim again after [`Segments::restore`]. Files that the journal refers to are spared until a later call.
     pub async fn trim(&self, backend: &B, log_start: Offset) -> Result<()> {
         let doomed = {
-            let _turn = self.turn.enter(1).await;
+            let _write_lock = self.write_lock.acquire(1).await;
             if self.inner().retired {
                 return Ok(());
             }

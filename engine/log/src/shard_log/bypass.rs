@@ -7,7 +7,7 @@ use super::appends::Append;
 use crate::journal::{FrameKind, frame_bytes};
 use crate::raft_group_log::RaftGroupLog;
 use crate::reference::{BatchLocation, Reference};
-use crate::segment::{BatchRef, BypassWrite, Gate, Segments};
+use crate::segment::{BatchRef, BypassWrite, Segments, Semaphore};
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::BYPASS_BYTES_IN_FLIGHT_MAX;
 use flumen_model::{Code, Offset, RaftGroupId, Result};
@@ -40,7 +40,7 @@ pub(super) struct Bypass {
     held: RefCell<BTreeMap<RaftGroupId, VecDeque<HeldAppend>>>,
     pub(super) held_bytes: Cell<usize>,
     next_number: Cell<u64>,
-    device: Gate,
+    device: Semaphore,
     /// When the device got the runs that it has not done yet.
     writing_since: RefCell<BTreeMap<u64, Mono>>,
     /// Groups that may be referred to.
@@ -55,7 +55,7 @@ impl Bypass {
             held: RefCell::default(),
             held_bytes: Cell::new(0),
             next_number: Cell::new(0),
-            device: Gate::new(BYPASS_BYTES_IN_FLIGHT_MAX),
+            device: Semaphore::new(BYPASS_BYTES_IN_FLIGHT_MAX),
             writing_since: RefCell::default(),
             referenced: RefCell::new(referenced),
             bytes_since_checkpoints: Cell::new(0),
@@ -183,7 +183,7 @@ impl<B: IoBackend> ShardLog<B> {
     async fn write_bypass(&self, log: &RaftGroupLog<B>, number: u64, run: BypassWrite<B>) {
         let (segments, bypass) = (log.segments().expect("only partitions have runs"), &self.bypass);
         let (locations, bytes) = (run.locations.clone(), run.bytes() as u64);
-        let permit = bypass.device.enter(run.bytes()).await;
+        let permit = bypass.device.acquire(run.bytes()).await;
         // Copying takes long: whoever was just told of an ack goes first.
         self.backend.yield_now().await;
         bypass.writing_since.borrow_mut().insert(number, self.backend.now());

@@ -48,7 +48,7 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Result<()> {
         let point = write.point.clone().expect("a point is installed");
         assert!(point.index >= log.state().start.index, "what is applied is never taken back");
-        self.take_on(Feature::Cluster).await?;
+        self.enable_feature(Feature::Cluster).await?;
         if self.exceeds_inline_limit(log) {
             self.flush_to_segments(log, events, true).await?;
         }

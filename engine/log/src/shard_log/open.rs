@@ -28,7 +28,7 @@ impl<B: IoBackend> ShardLog<B> {
         log: &Rc<RaftGroupLog<B>>,
         events: &dyn LogEvents,
     ) -> Result<()> {
-        self.take_on(Feature::Cluster).await?;
+        self.enable_feature(Feature::Cluster).await?;
         self.flush_to_segments(log, events, true).await?;
         let Some(machine) = events.machine_snapshot(log.raft_group()).filter(|_| !log.is_removed()) else {
             return Ok(());
@@ -67,7 +67,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// Large appends are taken from the next time on, unless even they are too small.
     async fn make_place(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
         if !self.journal.takes_large() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
-            self.take_on(Feature::LargeBatches).await?;
+            self.enable_feature(Feature::LargeBatches).await?;
             self.journal.take_large();
         } else {
             tracing::warn!(

@@ -26,9 +26,9 @@ pub enum Feature {
     /// Queues with a delay. Finalized like queues.
     Delays = 32,
     /// Replicas that take the place of damaged ones. Finalized like queues.
-    RenewedReplicas = 64,
+    ReplicaReplacement = 64,
     /// Nodes that join and leave, and replicas that move. Finalized like queues.
-    Moves = 128,
+    Reassignments = 128,
     /// Long runs of batches that lie in their segments alone. Each directory's own matter: nothing of it is on a wire.
     JournalBypass = 256,
     /// The topic setting `compression.validation.enable`. Finalized like queues.
@@ -48,8 +48,8 @@ pub const FEATURES_OF_MEMBERS: u64 = Feature::LargeBatches as u64
 pub const FEATURES_BEFORE_JOURNAL_BYPASS: u64 = Feature::Queues as u64
     | Feature::ShareGroups as u64
     | Feature::Delays as u64
-    | Feature::RenewedReplicas as u64
-    | Feature::Moves as u64;
+    | Feature::ReplicaReplacement as u64
+    | Feature::Reassignments as u64;
 
 /// Feature bits that this build knows.
 pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
@@ -58,7 +58,7 @@ pub const FEATURES_KNOWN: u64 = FEATURES_OF_MEMBERS
     | Feature::GroupSettings as u64;
 
 /// How long a core waits for another that writes the superblock.
-const TURN_EVERY: Duration = Duration::from_millis(1);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Feature {
     /// Those of some bits that a cluster finalizes, and that this build knows.
@@ -67,8 +67,8 @@ impl Feature {
             Feature::Queues,
             Feature::ShareGroups,
             Feature::Delays,
-            Feature::RenewedReplicas,
-            Feature::Moves,
+            Feature::ReplicaReplacement,
+            Feature::Reassignments,
             Feature::CompressionValidation,
             Feature::GroupSettings,
         ]
@@ -77,7 +77,7 @@ impl Feature {
     }
 
     /// What it is, for a person.
-    pub fn what(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Feature::LargeBatches => "record batches over 4 MiB",
             Feature::SettingsAsText => "topic settings that are lists",
@@ -85,8 +85,8 @@ impl Feature {
             Feature::Queues => "queues",
             Feature::ShareGroups => "share groups",
             Feature::Delays => "delays of queues",
-            Feature::RenewedReplicas => "renewed replicas",
-            Feature::Moves => "moves",
+            Feature::ReplicaReplacement => "renewed replicas",
+            Feature::Reassignments => "moves",
             Feature::JournalBypass => "writing once",
             Feature::CompressionValidation => "the topic setting compression.validation.enable",
             Feature::GroupSettings => "consumer group settings",
@@ -100,13 +100,13 @@ impl Superblock {
     ///
     /// # Errors
     /// The disk. Then nothing that needs the feature may be written; what was there is intact.
-    pub async fn take_on<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
-        let taken = Superblock::amend(backend, dir, |block| {
+    pub async fn enable_feature<B: IoBackend>(backend: &B, dir: &Path, feature: Feature) -> Result<()> {
+        let taken = Superblock::update(backend, dir, |block| {
             block.features |= feature as u64;
             Ok(())
         });
         if taken.await? {
-            tracing::warn!(dir = %dir.display(), feature = feature.what(),
+            tracing::warn!(dir = %dir.display(), feature = feature.description(),
                 "the directory takes on a newer format: older versions of Flumen no longer open it");
         }
         Ok(())
@@ -117,7 +117,7 @@ impl Superblock {
     /// # Errors
     /// The disk.
     pub async fn rename<B: IoBackend>(backend: &B, dir: &Path, name: &str) -> Result<()> {
-        let renamed = Superblock::amend(backend, dir, |block| {
+        let renamed = Superblock::update(backend, dir, |block| {
             name.clone_into(&mut block.node_name);
             Ok(())
         });
@@ -126,7 +126,7 @@ impl Superblock {
 
     /// Changes a running node's superblock, durably in both copies; false when both were so already. A refusal changes
     /// nothing.
-    pub(super) async fn amend<B: IoBackend>(
+    pub(super) async fn update<B: IoBackend>(
         backend: &B,
         dir: &Path,
         change: impl Fn(&mut Superblock) -> Result<()>,
@@ -134,7 +134,9 @@ impl Superblock {
         let path = dir.join(COPIES[0]);
         let _turn = loop {
             match backend.lock(&path).await {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => backend.sleep(TURN_EVERY).await,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    backend.sleep(LOCK_RETRY_INTERVAL).await
+                }
                 locked => break locked.map_err(|error| super::failed(&path, "locked", &error))?,
             }
         };
@@ -165,9 +167,9 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// As there.
-    pub async fn take_on(&self, feature: Feature) -> Result<()> {
+    pub async fn enable_feature(&self, feature: Feature) -> Result<()> {
         let dir = self.spec.dir.parent().expect("a shard lies in a node's directory");
-        Superblock::take_on(&self.backend, dir, feature).await?;
+        Superblock::enable_feature(&self.backend, dir, feature).await?;
         self.is_member.set(self.is_member.get() || feature == Feature::Cluster);
         if feature == Feature::JournalBypass {
             self.enable_bypass();

@@ -64,7 +64,7 @@ impl Superblock {
     /// [`Code::InvalidRequest`], and nothing is changed, when the directory is in another cluster or another node of this one,
     /// or when a node is said to have another directory than the one that it formed the cluster with. The disk.
     pub async fn join<B: IoBackend>(backend: &B, dir: &Path, cluster: Uuid, member: &Member) -> Result<()> {
-        let joined = Superblock::amend(backend, dir, |block| {
+        let joined = Superblock::update(backend, dir, |block| {
             block.refuse_other(dir, cluster, member)?;
             block.features |= Feature::Cluster as u64;
             (block.cluster_id, block.member) = (cluster, Some(member.clone()));

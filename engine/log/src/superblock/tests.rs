@@ -243,7 +243,7 @@ fn a_feature_is_in_both_copies_before_anything_needs_it_and_is_taken_on_once() {
     let main = |backend: MemBackend| async move {
         let dir = Path::new(DIR);
         for _ in 0..3 {
-            Superblock::take_on(&backend, dir, Feature::LargeBatches).await.expect("a sound disk");
+            Superblock::enable_feature(&backend, dir, Feature::LargeBatches).await.expect("a sound disk");
         }
     };
     on(MemMachine::new(world.clone(), 1), main).expect("it ends");
@@ -260,7 +260,7 @@ fn cores_that_take_on_a_feature_at_once_lose_nothing() {
         let (tx, rx) = mpsc::channel();
         let main = move |tx: mpsc::Sender<()>| {
             move |backend: MemBackend| async move {
-                let taken = Superblock::take_on(&backend, Path::new(DIR), Feature::LargeBatches).await;
+                let taken = Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches).await;
                 taken.expect("a sound disk");
                 tx.send(()).expect("the test waits");
             }
@@ -280,7 +280,9 @@ fn a_crash_while_a_feature_is_taken_on_leaves_a_directory_that_opens_and_takes_i
     for seed in 0..200 {
         let world = stored(seed % 5);
         let take_on = |backend: MemBackend| async move {
-            Superblock::take_on(&backend, Path::new(DIR), Feature::LargeBatches).await.expect("a sound disk");
+            Superblock::enable_feature(&backend, Path::new(DIR), Feature::LargeBatches)
+                .await
+                .expect("a sound disk");
         };
         let machine = MemMachine::new(world.clone(), seed).stop_after(Duration::from_micros(seed * 4));
         let finished = on(machine, take_on).is_some();

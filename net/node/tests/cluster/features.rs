@@ -11,14 +11,14 @@ use flumen_io::mem::{MemBackend, MemProcess};
 use flumen_log::superblock::{FEATURES_BEFORE_JOURNAL_BYPASS, FEATURES_KNOWN, FEATURES_OF_MEMBERS, Feature};
 use flumen_model::{NodeId, RaftGroupId, Result, ShardId};
 use flumen_node::Secret;
-use flumen_peers::{Audience, Door, Identity, Links, Member, Roster, introduce, recognize};
+use flumen_peers::{Audience, Identity, Links, Member, PeerListener, Roster, introduce, recognize};
 use flumen_replication::{Message, ReplicaId};
 use flumen_wire::CreateTopicRequest;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const QUEUES: u64 = Feature::Queues as u64;
-const MOVES: u64 = Feature::Moves as u64;
+const MOVES: u64 = Feature::Reassignments as u64;
 const ALL: u64 = FEATURES_KNOWN & !FEATURES_OF_MEMBERS;
 
 struct Ears(Weak<Router<MemBackend>>);
@@ -97,7 +97,7 @@ impl Nodes {
             let secret = Secret::from_file(SECRET).unwrap();
             vec![move |backend: MemBackend| async move {
                 let roster = Rc::new(Roster::new(old, Some(secret)));
-                Door::open(backend, roster, address, drop).await.unwrap().run().await;
+                PeerListener::open(backend, roster, address, drop).await.unwrap().run().await;
             }]
         });
         self.wait_ready().await;

@@ -97,7 +97,7 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
         let [one, two, three] = &nodes[..] else { panic!("three") };
         let (id, mut member) = two.as_member();
         let refused = SocketAddr::new(member.addresses[0].ip(), 1);
-        member.addresses.splice(..0, [refused, three.door.address()]);
+        member.addresses.splice(..0, [refused, three.listener.address()]);
         one.roster.set_members([(id, member)]);
         let is_heard = || {
             one.send(two, [heartbeat(1)]);
@@ -113,18 +113,20 @@ fn a_link_tries_every_address_and_only_a_refusal_at_the_working_one_means_that_t
 #[test]
 fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
     let mut machine = MemMachine::new(MemWorld::new(), 3);
-    let (to_core, from_door) = machine.channel(8);
+    let (to_core, from_listener) = machine.channel(8);
     let (done, wait) = machine.channel::<()>(1);
     let me = identity(1);
-    let at_door = move |backend: MemBackend| -> Pin<Box<dyn Future<Output = ()>>> {
+    let at_listener = move |backend: MemBackend| -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(async move {
             let to_core = Rc::new(backend.sender(to_core).await);
             let wait = backend.receiver(wait).await;
             let roster = Rc::new(Roster::new(me, None));
             let send = move |handoff| assert!(to_core.try_send(handoff).is_ok());
-            let door = Door::open(backend.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
-            drop(backend.spawn(door.clone().run()));
-            let member = Member { directory: me.directory, is_later: false, addresses: vec![door.address()] };
+            let listener =
+                PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, send).await.expect("free");
+            drop(backend.spawn(listener.clone().run()));
+            let member =
+                Member { directory: me.directory, is_later: false, addresses: vec![listener.address()] };
             roster.set_members([(NodeId(1), member)]);
             let links = Links::new(backend.clone(), roster, Rc::new(Ears::default()));
             links.send(NodeId(1), ShardId(1), RAFT_GROUP, [append(1, Bytes::from_static(b"over there"))]);
@@ -133,7 +135,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
     };
     let at_shard = move |backend: MemBackend| -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(async move {
-            let from_door = backend.receiver(from_door).await;
+            let from_listener = backend.receiver(from_listener).await;
             let done = backend.sender(done).await;
             let (roster, ears) = (Rc::new(Roster::new(me, None)), Rc::new(Ears::default()));
             roster.set_members([(
@@ -141,7 +143,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
                 Member { directory: me.directory, is_later: false, addresses: vec![LOOPBACK] },
             )]);
             let links = Links::new(backend.clone(), roster, ears.clone());
-            let handoff: crate::Handoff<_> = from_door.recv().await.expect("a connection");
+            let handoff: crate::Handoff<_> = from_listener.recv().await.expect("a connection");
             assert_eq!(handoff.shard, ShardId(1));
             links.serve(handoff);
             until(&backend, "it is heard there", || ears.indexes() == [1]).await;
@@ -149,7 +151,7 @@ fn a_connection_goes_to_the_core_of_the_shard_that_it_wants() {
         })
     };
     type Main = Box<dyn FnOnce(MemBackend) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
-    machine.run(vec![Box::new(at_door) as Main, Box::new(at_shard)]).expect("it ends");
+    machine.run(vec![Box::new(at_listener) as Main, Box::new(at_shard)]).expect("it ends");
 }
 
 #[test]

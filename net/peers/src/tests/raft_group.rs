@@ -71,23 +71,25 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
                 let replica = Rc::new(Replica::new(node));
                 let links = Links::new(backend.clone(), roster.clone(), replica.clone());
                 let inside = links.clone();
-                let door = Door::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
-                    inside.serve(handoff)
-                });
-                let door = door.await.expect("free");
-                drop(backend.spawn(door.clone().run()));
-                nodes.push((replica, links, door, roster));
+                let listener =
+                    PeerListener::open(backend.clone(), roster.clone(), LOOPBACK, move |handoff| {
+                        inside.serve(handoff)
+                    });
+                let listener = listener.await.expect("free");
+                drop(backend.spawn(listener.clone().run()));
+                nodes.push((replica, links, listener, roster));
             }
-            let member = |(node, (_, _, door, roster)): (u32, &(_, _, Rc<Door<_>>, Rc<Roster>))| {
-                (
-                    NodeId(node),
-                    Member {
-                        directory: roster.me().directory,
-                        is_later: false,
-                        addresses: vec![door.address()],
-                    },
-                )
-            };
+            let member =
+                |(node, (_, _, listener, roster)): (u32, &(_, _, Rc<PeerListener<_>>, Rc<Roster>))| {
+                    (
+                        NodeId(node),
+                        Member {
+                            directory: roster.me().directory,
+                            is_later: false,
+                            addresses: vec![listener.address()],
+                        },
+                    )
+                };
             let members: Vec<_> = (1..).zip(&nodes).map(member).collect();
             nodes.iter().for_each(|(_, _, _, roster)| roster.set_members(members.clone()));
             let mut written = 0u32;

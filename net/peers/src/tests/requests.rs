@@ -10,7 +10,7 @@ const MIB: usize = 1 << 20;
 
 fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
     let mut faults = Faults::default();
-    (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.door.address().port()]);
+    (faults.net.hit_per_million, faults.net.ports) = (1_000_000, vec![to.listener.address().port()]);
     set(&mut faults.net);
     backend.world().set_faults(faults);
 }

@@ -37,7 +37,7 @@ fn another_secret_cluster_or_disk_is_refused_with_what_to_do() {
             let second = Member {
                 directory: identity(2).directory,
                 is_later: false,
-                addresses: vec![caller.door.address()],
+                addresses: vec![caller.listener.address()],
             };
             called.roster.set_members([called.as_member(), (NodeId(2), second)]);
             caller.roster.set_members([called.as_member()]);
@@ -73,7 +73,7 @@ fn a_release_that_is_too_new_or_too_old_hears_whom_to_upgrade() {
     run(3, |backend| async move {
         let node = Node::start(&backend, identity(1), None).await;
         node.roster.set_members([node.as_member()]);
-        let stream = backend.connect(node.door.address()).await.expect("it listens");
+        let stream = backend.connect(node.listener.address()).await.expect("it listens");
         let mut greeting = Greeting::new(&identity(1), Purpose::Link(SHARD), [1; 32]).bytes().to_vec();
         // Versions 2 to 3.
         greeting[8..12].copy_from_slice(&[2, 0, 3, 0]);
@@ -127,13 +127,13 @@ fn a_stranger_is_shown_out_at_its_first_wrong_byte_and_a_silent_one_in_time() {
     run(4, |backend| async move {
         let node = Node::start(&backend, identity(1), None).await;
         let start = backend.now();
-        let chatty = backend.connect(node.door.address()).await.expect("it listens");
+        let chatty = backend.connect(node.listener.address()).await.expect("it listens");
         chatty.write(vec![Bytes::from_static(b"GET / HTTP/1.1\r\n\r\n")]).await.0.expect("sent");
         assert!(hears_the_end(&backend, &chatty).await);
         assert!(backend.now().since(start) < Duration::from_millis(100));
         for words in [&b""[..], b"FLMNPEER"] {
             let start = backend.now();
-            let slow = backend.connect(node.door.address()).await.expect("it listens");
+            let slow = backend.connect(node.listener.address()).await.expect("it listens");
             if !words.is_empty() {
                 slow.write(vec![Bytes::from_static(words)]).await.0.expect("sent");
             }
@@ -150,11 +150,11 @@ fn strangers_are_few_and_members_get_in_when_they_are_gone() {
         let [one, two] = &nodes[..] else { panic!("two") };
         let mut silent = Vec::new();
         for _ in 0..PEER_STRANGERS_MAX {
-            silent.push(backend.connect(two.door.address()).await.expect("it listens"));
+            silent.push(backend.connect(two.listener.address()).await.expect("it listens"));
         }
         backend.sleep(Duration::from_millis(10)).await;
         let start = backend.now();
-        let another = backend.connect(two.door.address()).await.expect("it listens");
+        let another = backend.connect(two.listener.address()).await.expect("it listens");
         assert!(
             hears_the_end(&backend, &another).await
                 && backend.now().since(start) < Duration::from_millis(100)
@@ -175,7 +175,7 @@ fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_th
         let called = Node::start(&backend, newborn, secret("shared")).await;
         let ask = async |word| {
             let roster = Roster::new(Identity { cluster: None, node: None, ..identity(3) }, secret(word));
-            introduce(&backend, &roster, called.door.address()).await
+            introduce(&backend, &roster, called.listener.address()).await
         };
         assert_eq!(ask("shared").await, Ok(newborn));
         assert!(ask("other").await.expect_err("a stranger").message.contains("another secret"));
@@ -183,7 +183,7 @@ fn nodes_introduce_themselves_before_there_is_a_cluster_but_only_to_who_knows_th
         assert_eq!(ask("shared").await, Ok(identity(2)), "a start over a wiped disk learns its cluster");
         called.close();
         let said = ask("shared").await.expect_err("nobody is there").message;
-        assert!(said.contains(&called.door.address().to_string()), "{said}");
+        assert!(said.contains(&called.listener.address().to_string()), "{said}");
     });
 }
 
@@ -193,14 +193,17 @@ fn without_a_secret_only_this_machine_is_listened_on_or_called() {
         // A node that would answer, were it asked.
         let elsewhere = SocketAddr::from(([10, 0, 0, 1], 7000));
         let guarded = Rc::new(Roster::new(identity(2), secret("shared")));
-        let door = Door::open(backend.clone(), guarded, elsewhere, |_| ()).await.expect("it has a secret");
-        drop(backend.spawn(door.run()));
+        let listener =
+            PeerListener::open(backend.clone(), guarded, elsewhere, |_| ()).await.expect("it has a secret");
+        drop(backend.spawn(listener.run()));
         let roster = Rc::new(Roster::new(identity(1), None));
         let refused = introduce(&backend, &roster, elsewhere).await.expect_err("not this machine");
         assert!(refused.message.contains("need a secret"), "{refused}");
         let everywhere = SocketAddr::from(([0, 0, 0, 0], 7001));
-        let refused =
-            Door::open(backend.clone(), roster.clone(), everywhere, |_| ()).await.err().expect("open to all");
+        let refused = PeerListener::open(backend.clone(), roster.clone(), everywhere, |_| ())
+            .await
+            .err()
+            .expect("open to all");
         assert!(refused.message.contains("need a secret"), "{refused}");
         for own in ["127.0.0.2:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
             assert_eq!(roster.check_address(own.parse().expect("an address")), Ok(()));

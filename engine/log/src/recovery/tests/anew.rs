@@ -82,7 +82,7 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
             let shard = &recovered.log;
-            shard.take_on(Feature::Cluster).await.expect("space");
+            shard.enable_feature(Feature::Cluster).await.expect("space");
             let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             shard.write(&log, 1, &write(0..20, 5));
             (0..4).for_each(|offset| shard.apply(&log, &entry(offset)));
@@ -219,7 +219,7 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
             let raft_group =
                 log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, one_of_three());
             log.write(&raft_group, 1, &write(0..20, 11));
-            log.take_on(Feature::Cluster).await.expect("space");
+            log.enable_feature(Feature::Cluster).await.expect("space");
             log.close();
             writer.await.expect("sound");
         });

@@ -70,7 +70,7 @@ impl Rig {
     /// A new directory, with batches 0 and 1: only the first had to go through the journal.
     async fn warm(backend: &MemBackend, start: Point) -> Rig {
         formatted(backend).await;
-        Superblock::take_on(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
+        Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
         let rig = Rig::of(backend, spec(), Some(start)).await;
         rig.produce(1, 0..2).await;
         rig
@@ -204,7 +204,7 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
             formatted(&backend).await;
             let rig = Rig::of(&backend, spec(), Some(birth())).await;
             if is_on {
-                rig.shard.take_on(Feature::JournalBypass).await.expect("space");
+                rig.shard.enable_feature(Feature::JournalBypass).await.expect("space");
             }
             rig.produce(1, 0..2 * PER_SEGMENT + 1).await;
             let written = rig.shard.journal().stats().bytes + rig.shard.stats().segment_flush_bytes;
@@ -273,7 +273,7 @@ fn a_start_reads_back_no_more_than_a_journal_holds_however_much_was_written_once
         let spec = super::histories::small_files;
         formatted_as(&backend, &spec()).await;
         let rig = Rig::of(&backend, spec(), Some(birth())).await;
-        rig.shard.take_on(Feature::JournalBypass).await.expect("space");
+        rig.shard.enable_feature(Feature::JournalBypass).await.expect("space");
         for offset in 0..rig.shard.journal_bytes() / VALUE_BYTES as u64 {
             rig.produce(1, offset..offset + 1).await;
             assert!(rig.segments().referenced_bytes() < rig.shard.journal_bytes() / 3, "at {offset}");

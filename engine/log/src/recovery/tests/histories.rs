@@ -233,7 +233,7 @@ async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
     let freeing = backend.spawn(log.clone().run_checkpointer(events));
-    log.take_on(Feature::Cluster).await.expect("space");
+    log.enable_feature(Feature::Cluster).await.expect("space");
     let mut history = History {
         backend,
         log,

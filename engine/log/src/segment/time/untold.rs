@@ -61,7 +61,7 @@ impl<B: IoBackend> Segments<B> {
     /// The active segment, when its first batch has no time: it would never be closed for its age. With blocks on disk it is
     /// sealed, and looked at like the others; without, all of it is here.
     async fn end_untold(&self, backend: &B) -> Result<()> {
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let active = self.inner().active.clone().filter(|active| active.first_timestamp == UNTOLD);
         let Some(mut active) = active.filter(|_| !self.inner().retired) else { return Ok(()) };
@@ -103,7 +103,7 @@ impl<B: IoBackend> Segments<B> {
     async fn tell_times(&self, backend: &B, segment: SealedSegment, times: &[i64]) -> Result<()> {
         let told = |time: i64| if time == UNTOLD { NONE } else { time };
         let max_timestamp = times.iter().copied().max().map_or(NONE, told);
-        let _turn = self.turn.enter(1).await;
+        let _write_lock = self.write_lock.acquire(1).await;
         self.check_failed()?;
         let place = self.inner().sealed.iter().position(|one| *one == segment);
         let Some(place) = place.filter(|_| !self.inner().retired) else { return Ok(()) };

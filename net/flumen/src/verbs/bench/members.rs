@@ -49,8 +49,8 @@ impl Members for Processes {
             command.args(["--join", &join.join(",")]);
         }
         command.args(member.settings.iter().flat_map(|setting| ["--set", setting]));
-        let doors = [("--native", member.native), ("--kafka", member.kafka), ("--peer", member.peer)];
-        command.args(doors.iter().flat_map(|(flag, at)| [flag.to_string(), at.to_string()]));
+        let listeners = [("--native", member.native), ("--kafka", member.kafka), ("--peer", member.peer)];
+        command.args(listeners.iter().flat_map(|(flag, at)| [flag.to_string(), at.to_string()]));
         command.arg("--data").arg(&member.data);
         command
     }

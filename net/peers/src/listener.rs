@@ -33,22 +33,22 @@ pub struct Handoff<P> {
 }
 
 /// Answers who has a question.
-type Clerk = Box<dyn Fn(Identity, Bytes) -> Pin<Box<dyn Future<Output = Vec<u8>>>>>;
+type InquiryHandler = Box<dyn Fn(Identity, Bytes) -> Pin<Box<dyn Future<Output = Vec<u8>>>>>;
 
 /// Accepts for the whole node.
-pub struct Door<B: IoBackend> {
+pub struct PeerListener<B: IoBackend> {
     backend: B,
     roster: Rc<Roster>,
     listener: B::Listener,
     closed: Cell<bool>,
     strangers: Cell<usize>,
     /// Why the last ones were turned away: the same reasons again and again would fill a log.
-    told: RefCell<VecDeque<String>>,
+    logged: RefCell<VecDeque<String>>,
     send: Box<dyn Fn(Handoff<B::Parts>)>,
-    clerk: OnceCell<Clerk>,
+    inquiry_handler: OnceCell<InquiryHandler>,
 }
 
-impl<B: IoBackend> Door<B> {
+impl<B: IoBackend> PeerListener<B> {
     /// Listens for peers. `send` must bring each connection to the core of its shard.
     ///
     /// # Errors
@@ -58,36 +58,37 @@ impl<B: IoBackend> Door<B> {
         roster: Rc<Roster>,
         address: SocketAddr,
         send: impl Fn(Handoff<B::Parts>) + 'static,
-    ) -> Result<Rc<Door<B>>> {
+    ) -> Result<Rc<PeerListener<B>>> {
         roster.check_address(address)?;
         let taken = |error| {
             Error::new(Code::InvalidSetting, format!("cannot listen for peers at {address}: {error}"))
         };
         let listener = backend.listen(address).await.map_err(taken)?;
-        Ok(Rc::new(Door {
+        Ok(Rc::new(PeerListener {
             backend,
             roster,
             listener,
             closed: Cell::new(false),
             strangers: Cell::new(0),
-            told: RefCell::default(),
+            logged: RefCell::default(),
             send: Box::new(send),
-            clerk: OnceCell::new(),
+            inquiry_handler: OnceCell::new(),
         }))
     }
 
     /// Has questions answered from now on, of whoever knows the secret. The first clerk stays.
-    pub fn connect_clerk<F: Future<Output = Vec<u8>> + 'static>(
+    pub fn set_inquiry_handler<F: Future<Output = Vec<u8>> + 'static>(
         &self,
-        clerk: impl Fn(Identity, Bytes) -> F + 'static,
+        inquiry_handler: impl Fn(Identity, Bytes) -> F + 'static,
     ) {
-        let _ = self.clerk.set(Box::new(move |who, question| Box::pin(clerk(who, question))));
+        let _ =
+            self.inquiry_handler.set(Box::new(move |who, question| Box::pin(inquiry_handler(who, question))));
     }
 
-    async fn answer(&self, stream: &B::Stream, who: Identity, unread: BytesMut) -> Result<()> {
+    async fn serve_inquiry(&self, stream: &B::Stream, who: Identity, unread: BytesMut) -> Result<()> {
         let question = hello::hear(stream, unread).await?;
-        let Some(clerk) = self.clerk.get() else { return Ok(()) };
-        hello::say(stream, &clerk(who, question).await).await
+        let Some(inquiry_handler) = self.inquiry_handler.get() else { return Ok(()) };
+        hello::say(stream, &inquiry_handler(who, question).await).await
     }
 
     /// Where it listens, with the real port.
@@ -99,7 +100,7 @@ impl<B: IoBackend> Door<B> {
     pub async fn run(self: Rc<Self>) {
         while !self.closed.get() {
             match self.listener.accept().await {
-                Ok(stream) if self.strangers.get() < PEER_STRANGERS_MAX => self.welcome(stream),
+                Ok(stream) if self.strangers.get() < PEER_STRANGERS_MAX => self.start_handshake(stream),
                 Ok(stream) => drop(stream.shutdown(Shutdown::Both)),
                 Err(_) if self.closed.get() => break,
                 Err(error) => {
@@ -116,41 +117,42 @@ impl<B: IoBackend> Door<B> {
         self.listener.close();
     }
 
-    fn welcome(self: &Rc<Self>, stream: B::Stream) {
+    fn start_handshake(self: &Rc<Self>, stream: B::Stream) {
         self.strangers.set(self.strangers.get() + 1);
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
             let late = |_| Err(Error::new(Code::Timeout, "no hello came in time"));
-            let heard =
+            let handshake =
                 timeout(&this.backend, limit, hello::accept(&this.backend, &this.roster, &stream)).await;
-            match heard.unwrap_or_else(late) {
+            match handshake.unwrap_or_else(late) {
                 Ok(hello::Caller { identity, purpose: Purpose::Link(shard), unread }) => {
                     let handoff = Handoff { shard, parts: stream.detach(), caller: identity, unread };
                     (this.send)(handoff);
                 }
                 Ok(hello::Caller { identity, purpose: Purpose::Inquiry, unread }) => {
                     // Whoever gets no answer asks again.
-                    let _ = hello::in_time(&this.backend, this.answer(&stream, identity, unread)).await;
+                    let _ =
+                        hello::in_time(&this.backend, this.serve_inquiry(&stream, identity, unread)).await;
                     drop(stream.shutdown(Shutdown::Write));
                 }
                 Ok(hello::Caller { identity, .. }) => {
                     this.roster.note_claim(identity);
                     drop(stream.shutdown(Shutdown::Write));
                 }
-                Err(error) => this.turn_away(&stream, error),
+                Err(error) => this.reject(&stream, error),
             }
             this.strangers.set(this.strangers.get() - 1);
         }));
     }
 
-    fn turn_away(&self, stream: &B::Stream, error: Error) {
+    fn reject(&self, stream: &B::Stream, error: Error) {
         let _ = stream.shutdown(Shutdown::Both);
-        let mut told = self.told.borrow_mut();
-        if !told.contains(&error.message) {
+        let mut logged = self.logged.borrow_mut();
+        if !logged.contains(&error.message) {
             tracing::warn!(peer = %stream.peer_addr().ip(), %error, "a peer was turned away");
-            told.truncate(REASONS_KEPT - 1);
-            told.push_front(error.message);
+            logged.truncate(REASONS_KEPT - 1);
+            logged.push_front(error.message);
         }
     }
 }
