@@ -90,7 +90,7 @@ pub struct Shard<B: IoBackend> {
     /// The groups of a first view are made: whatever comes now is new.
     has_view: Cell<bool>,
     /// Groups that the metadata did not know when they were first read. Nobody ordered them to go, so they stay as they are.
-    strangers: RefCell<BTreeSet<RaftGroupId>>,
+    unknown_partitions: RefCell<BTreeSet<RaftGroupId>>,
     seed: u64,
     pub(crate) partitions: RefCell<RaftGroupTable<Rc<Partition<B>>>>,
     pub(crate) control: Option<Control<B>>,

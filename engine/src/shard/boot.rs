@@ -181,7 +181,7 @@ impl<B: IoBackend> Shard<B> {
             traces: recovered.traces,
             unread: RefCell::new(recovered.unread),
             has_view: Cell::new(false),
-            strangers: RefCell::default(),
+            unknown_partitions: RefCell::default(),
             seed: config.seed,
             partitions: RefCell::new(RaftGroupTable::default()),
             control: None,

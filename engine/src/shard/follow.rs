@@ -81,12 +81,13 @@ impl<B: IoBackend> Shard<B> {
             false => self.partitions(),
         };
         gone.retain(|one| {
-            !(wanted.contains(&one.raft_group()) || self.strangers.borrow().contains(&one.raft_group()))
+            !(wanted.contains(&one.raft_group())
+                || self.unknown_partitions.borrow().contains(&one.raft_group()))
         });
         let retired = self.retired_in(&view, &before);
         gone.retain(|one| !retired.iter().any(|retired| retired.is(one)));
-        let strangers: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.raft_group())).collect();
-        self.keep_strangers(&strangers, view.is_cluster())?;
+        let unknown: Vec<_> = gone.extract_if(.., |one| !view.is_deleted(one.raft_group())).collect();
+        self.keep_unknown_partitions(&unknown, view.is_cluster())?;
         *self.view.borrow_mut() = view;
         for partition in gone {
             self.let_go(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
@@ -115,7 +116,7 @@ impl<B: IoBackend> Shard<B> {
             };
             let (raft_group, number, replica) = (partition.raft_group, partition.number, replica.id);
             wanted.insert(raft_group);
-            if self.strangers.borrow().contains(&raft_group) {
+            if self.unknown_partitions.borrow().contains(&raft_group) {
                 continue;
             }
             let (settings, replicas) = (settings.clone(), partition.replicas.clone());
@@ -153,8 +154,8 @@ impl<B: IoBackend> Shard<B> {
 
     /// Groups that the metadata do not place here and never deleted: a node that is alone has lost a part of its metadata. In a
     /// cluster a person may have brought back old ones; what is here may be the last copy.
-    fn keep_strangers(&self, strangers: &[Rc<Partition<B>>], is_cluster: bool) -> Result<()> {
-        let Some(first) = strangers.first() else { return Ok(()) };
+    fn keep_unknown_partitions(&self, unknown: &[Rc<Partition<B>>], is_cluster: bool) -> Result<()> {
+        let Some(first) = unknown.first() else { return Ok(()) };
         if !is_cluster {
             let message = format!(
                 "group {} is here, and the node's own metadata do not know of it: their newest part is lost; restore the \
@@ -166,12 +167,12 @@ impl<B: IoBackend> Shard<B> {
         let for_ever =
             TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
         let for_ever = Rc::new(for_ever);
-        for stranger in strangers {
+        for replica in unknown {
             let (raft_group, topic, partition) =
-                (stranger.raft_group().0, stranger.topic(), stranger.number().0);
+                (replica.raft_group().0, replica.topic(), replica.number().0);
             tracing::warn!(group = raft_group, %topic, partition, "the cluster's metadata do not know of a partition that is here: it stays on disk");
-            stranger.set_settings(for_ever.clone());
-            self.strangers.borrow_mut().insert(stranger.raft_group());
+            replica.set_settings(for_ever.clone());
+            self.unknown_partitions.borrow_mut().insert(replica.raft_group());
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use crate::shape::Field;
 use crate::shapes;
-use flumen_model::node::limits::{KAFKA_COLD_BYTES_MAX, KAFKA_FRAME_BYTES_MAX};
+use flumen_model::node::limits::{KAFKA_CONTROL_REQUEST_BYTES_MAX, KAFKA_FRAME_BYTES_MAX};
 use std::ops::RangeInclusive;
 
 /// A row of [`APIS`].
@@ -53,7 +53,7 @@ macro_rules! apis {
 }
 
 const RECORDS: usize = KAFKA_FRAME_BYTES_MAX;
-const COLD: usize = KAFKA_COLD_BYTES_MAX;
+const COLD: usize = KAFKA_CONTROL_REQUEST_BYTES_MAX;
 
 apis! {
     /// Appends record batches.

@@ -5,7 +5,7 @@ use crate::api::{Api, ApiRow};
 use crate::reader::{Reader, malformed};
 use crate::shape;
 use bytes::{BufMut, Bytes, BytesMut};
-use flumen_model::node::limits::KAFKA_COLD_BYTES_MAX;
+use flumen_model::node::limits::KAFKA_CONTROL_REQUEST_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
@@ -41,7 +41,7 @@ impl Frame {
         let length = i32::from_be_bytes(*length);
         let Some(key) = rest.first_chunk::<2>() else { return Ok(Frame::Partial { bytes: 0 }) };
         let api = Api::of_key(i16::from_be_bytes(*key));
-        let bytes_max = api.map_or(KAFKA_COLD_BYTES_MAX, |api| api.row().request_bytes_max);
+        let bytes_max = api.map_or(KAFKA_CONTROL_REQUEST_BYTES_MAX, |api| api.row().request_bytes_max);
         match usize::try_from(length) {
             Ok(length) if (HEADER_BYTES_MIN..=bytes_max).contains(&length) => {
                 let bytes = length + LENGTH_BYTES;

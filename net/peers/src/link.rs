@@ -148,9 +148,9 @@ impl Link {
     /// One connection, from its hello until it breaks. Ends well when there was nothing to say for long, or when this node
     /// ends.
     async fn speak<B: IoBackend>(self: &Rc<Self>, links: &Rc<Links<B>>) -> Result<()> {
-        let stranger =
+        let not_a_member =
             || Error::new(Code::InvalidRequest, format!("node {} is no member of this cluster", self.node));
-        let (member, address) = links.roster.route(self.node).ok_or_else(stranger)?;
+        let (member, address) = links.roster.route(self.node).ok_or_else(not_a_member)?;
         let connecting =
             hello::connect(&links.backend, &links.roster, self.node, (&member, address), self.shard);
         let (stream, unread) = match select2(connecting, links.closing.notified()).await {

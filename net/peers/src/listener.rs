@@ -7,7 +7,7 @@ use crate::roster::{Identity, Roster};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Listener, Stream};
-use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_UNAUTHENTICATED_MAX};
 use flumen_model::{Code, Error, Result, ShardId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -41,7 +41,7 @@ pub struct PeerListener<B: IoBackend> {
     roster: Rc<Roster>,
     listener: B::Listener,
     closed: Cell<bool>,
-    strangers: Cell<usize>,
+    unauthenticated: Cell<usize>,
     /// Why the last ones were turned away: the same reasons again and again would fill a log.
     logged: RefCell<VecDeque<String>>,
     send: Box<dyn Fn(Handoff<B::Parts>)>,
@@ -69,7 +69,7 @@ impl<B: IoBackend> PeerListener<B> {
             roster,
             listener,
             closed: Cell::new(false),
-            strangers: Cell::new(0),
+            unauthenticated: Cell::new(0),
             logged: RefCell::default(),
             send: Box::new(send),
             inquiry_handler: OnceCell::new(),
@@ -100,7 +100,9 @@ impl<B: IoBackend> PeerListener<B> {
     pub async fn run(self: Rc<Self>) {
         while !self.closed.get() {
             match self.listener.accept().await {
-                Ok(stream) if self.strangers.get() < PEER_STRANGERS_MAX => self.start_handshake(stream),
+                Ok(stream) if self.unauthenticated.get() < PEER_UNAUTHENTICATED_MAX => {
+                    self.start_handshake(stream)
+                }
                 Ok(stream) => drop(stream.shutdown(Shutdown::Both)),
                 Err(_) if self.closed.get() => break,
                 Err(error) => {
@@ -118,7 +120,7 @@ impl<B: IoBackend> PeerListener<B> {
     }
 
     fn start_handshake(self: &Rc<Self>, stream: B::Stream) {
-        self.strangers.set(self.strangers.get() + 1);
+        self.unauthenticated.set(self.unauthenticated.get() + 1);
         let this = self.clone();
         drop(self.backend.spawn(async move {
             let limit = Duration::from_millis(PEER_HELLO_MS_MAX);
@@ -142,7 +144,7 @@ impl<B: IoBackend> PeerListener<B> {
                 }
                 Err(error) => this.reject(&stream, error),
             }
-            this.strangers.set(this.strangers.get() - 1);
+            this.unauthenticated.set(this.unauthenticated.get() - 1);
         }));
     }
 

@@ -180,22 +180,22 @@ impl Roster {
     /// The member that a node is which has proven to be of this cluster.
     pub(crate) fn check_member(&self, who: &Identity) -> Result<Member> {
         let Some(node) = who.node else {
-            return Err(stranger(
+            return Err(not_a_member(
                 "a node without a number may not speak: let it join the cluster first".into(),
             ));
         };
         match self.member(node) {
             Some(member) if member.directory == who.directory => Ok(member),
-            Some(member) => Err(stranger(format!(
+            Some(member) => Err(not_a_member(format!(
                 "node {node} is known with data directory {}, and this one is {}: start it with its own directory; an empty one \
                  gets the number when the node has been silent for some seconds",
                 member.directory, who.directory
             ))),
-            None => Err(stranger(format!("node {node} is no member of this cluster: let it join first"))),
+            None => Err(not_a_member(format!("node {node} is no member of this cluster: let it join first"))),
         }
     }
 }
 
-fn stranger(message: String) -> Error {
+fn not_a_member(message: String) -> Error {
     Error::new(Code::InvalidRequest, message)
 }

@@ -1,6 +1,7 @@
 //! Nodes that speak with each other over the simulated network, one or two over real sockets. A node here is a door, the
 //! links of one shard, and ears that remember.
 
+mod authentication;
 mod faults;
 mod first_release;
 mod frames;
@@ -8,7 +9,6 @@ mod links;
 mod raft_group;
 mod real;
 mod requests;
-mod strangers;
 
 use crate::{Asker, Audience, Identity, Links, Member, PeerListener, Roster, Secret};
 use bytes::{BufMut, Bytes, BytesMut};

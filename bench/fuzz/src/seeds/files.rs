@@ -1,7 +1,7 @@
 //! Files: a journal file, a superblock, a partition's state and index, and edits for the recovery target. Written by
 //! the real writers on a simulated machine, whose chance is a seed too.
 
-use super::strangers::batch;
+use super::clients::batch;
 use super::{Seed, seed};
 use crate::targets::{EDIT_BYTES, on_core, recovery_files};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! What nodes say to each other: every kind of message that a group of replicas comes to, of request and of answer; frames and
 //! greetings.
 
-use super::strangers::batch;
+use super::clients::batch;
 use super::{Seed, seed};
 use bytes::{Bytes, BytesMut};
 use flumen_cores::{AnyRequest, AnyResponse};

@@ -28,9 +28,9 @@ const PATIENCE: Duration = Duration::from_millis(200);
 
 /// Where the node listens, once it does, or why it has ended.
 #[derive(Default)]
-struct Seen(OnceLock<Result<SocketAddr, Error>>);
+struct StartObserver(OnceLock<Result<SocketAddr, Error>>);
 
-impl Observer for Seen {
+impl Observer for StartObserver {
     fn formatting(&self, _: u64, _: u64) {}
 
     fn ready(&self, listening: Listening) {
@@ -47,29 +47,29 @@ impl Observer for Seen {
 pub(super) fn kafka_node(data: &[u8]) {
     let requests = requests(data);
     let mut machine = MemMachine::new(MemWorld::new(), 1);
-    let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
-    let mut all: Vec<Main<MemBackend>> = mains(&mut machine, 1, config(), seen.clone(), handle.clone());
-    let stranger = async move |backend: MemBackend| {
+    let (observer, handle) = (Arc::new(StartObserver::default()), Arc::new(Handle::new(1)));
+    let mut all: Vec<Main<MemBackend>> = mains(&mut machine, 1, config(), observer.clone(), handle.clone());
+    let fuzzing_client = async move |backend: MemBackend| {
         let node = loop {
-            match seen.0.get() {
+            match observer.0.get() {
                 Some(node) => break node.clone().expect("it starts"),
                 None => backend.sleep(Duration::from_millis(1)).await,
             }
         };
         let metadata = Header { api: Api::Metadata, version: 9, correlation: 1 };
-        let question = frame(metadata, &example(metadata));
+        let probe = frame(metadata, &example(metadata));
         let bystander = backend.connect(node).await.expect("it listens");
-        assert!(is_answered(&backend, &bystander, &question).await, "the topics of the examples are made");
+        assert!(gets_response(&backend, &bystander, &probe).await, "the topics of the examples are made");
         let mut stream = backend.connect(node).await.expect("it listens");
         for request in requests {
-            if !is_answered(&backend, &stream, &request).await {
+            if !gets_response(&backend, &stream, &request).await {
                 stream = backend.connect(node).await.expect("it listens still");
             }
         }
-        assert!(is_answered(&backend, &bystander, &question).await, "others are served");
+        assert!(gets_response(&backend, &bystander, &probe).await, "others are served");
         handle.stop();
     };
-    all.push(Box::new(move |backend| Box::pin(stranger(backend))));
+    all.push(Box::new(move |backend| Box::pin(fuzzing_client(backend))));
     machine.run(all).expect("the node ends when it is told to");
 }
 
@@ -114,13 +114,13 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Whether an answer comes before the connection ends or the patience.
-async fn is_answered(backend: &MemBackend, stream: &MemStream, request: &[u8]) -> bool {
-    let answer = async {
+async fn gets_response(backend: &MemBackend, stream: &MemStream, request: &[u8]) -> bool {
+    let response = async {
         stream.write(vec![request.to_vec().into()]).await.0.ok()?;
         let mut received = BytesMut::with_capacity(64 * 1024);
         loop {
-            if let Some(answer) = next_response(&mut received) {
-                return Some(answer);
+            if let Some(response) = next_response(&mut received) {
+                return Some(response);
             }
             received.reserve(64 * 1024);
             let (read, buf) = stream.read(received).await;
@@ -130,5 +130,5 @@ async fn is_answered(backend: &MemBackend, stream: &MemStream, request: &[u8]) -
             }
         }
     };
-    matches!(timeout(backend, PATIENCE, answer).await, Ok(Some(_)))
+    matches!(timeout(backend, PATIENCE, response).await, Ok(Some(_)))
 }

@@ -5,7 +5,7 @@ use super::producer::Progress;
 use super::scene::Scene;
 use super::{REQUEST_TIMEOUT, TOPIC, site};
 use crate::chance::Chance;
-use crate::load::kafka::{consumer, is_stranger, read_assignment, turns_away};
+use crate::load::kafka::{consumer, is_unknown_member, read_assignment, turns_away};
 use crate::oracle::{Credentials, Named};
 use crate::transport::{Dialect, KafkaClient};
 use bytes::Bytes;
@@ -163,7 +163,7 @@ impl Member {
                 self.id = joined.member_id.to_string();
                 self.sync(&joined).await;
             }
-            Some(joined) if is_stranger(joined.error_code) => self.id.clear(),
+            Some(joined) if is_unknown_member(joined.error_code) => self.id.clear(),
             refused => {
                 *self.progress.refusal.borrow_mut() =
                     format!("node {}: a join: {:?}", self.at + 1, refused.map(|refused| refused.error_code));
@@ -214,7 +214,7 @@ impl Member {
         let Some(synced) = synced.filter(|synced| synced.error_code == codes::NONE) else {
             self.scene.count(&format!("assignments refused: {code:?}"), 1);
             match code {
-                Some(code) if is_stranger(code) => self.id.clear(),
+                Some(code) if is_unknown_member(code) => self.id.clear(),
                 Some(code) if turns_away(code) => {}
                 _ => self.find_coordinator().await,
             }
@@ -284,7 +284,7 @@ impl Member {
                 let now = self.now();
                 self.scene.book.oracle.borrow_mut().turned_away(GROUP, by, now);
                 self.part();
-                if is_stranger(code) {
+                if is_unknown_member(code) {
                     self.id.clear();
                 }
             }

@@ -74,7 +74,7 @@ impl Ledger {
         Some(sent.clone())
     }
 
-    pub(super) fn bring_home(&mut self, id: RecordId, key: PartKey) {
+    pub(super) fn set_partition(&mut self, id: RecordId, key: PartKey) {
         if let Some(sent) = self.sent.get_mut(&id) {
             sent.home.get_or_insert(key);
         }
@@ -82,7 +82,7 @@ impl Ledger {
 }
 
 /// Why a record has no business in a partition, if so.
-pub(super) fn stranger(sent: &Sent, key: PartKey, run: &TopicRun) -> Option<String> {
+pub(super) fn misplaced(sent: &Sent, key: PartKey, run: &TopicRun) -> Option<String> {
     let id = sent.id;
     if sent.topic != run.name {
         return Some(format!("{id} was sent to {}, not to {}", sent.topic, run.name));

@@ -101,7 +101,7 @@ impl Oracle {
         };
         let run = self.topics.run(key.topic);
         let evidence = if run.wish.memory { Evidence::MemoryAck(now) } else { Evidence::Durable };
-        self.ledger.bring_home(id, key);
+        self.ledger.set_partition(id, key);
         let part = self.topics.part_mut(key);
         match offset {
             Some(offset) => part.place(offset, &sent, evidence, &mut self.findings),
@@ -154,14 +154,14 @@ impl Oracle {
             return self.findings.report(Promise::NobodySent, what);
         };
         let run = self.topics.run(key.topic);
-        if let Some(what) = ledger::stranger(&sent, key, run) {
+        if let Some(what) = ledger::misplaced(&sent, key, run) {
             return self.findings.report(Promise::OldDataShows, format!("{key} at {offset}: {what}"));
         }
         if !run.could_hold(sent.at, now) {
             let what = format!("{key} shows {id} at {offset}, which was sent after it was gone");
             return self.findings.report(Promise::DeletedComesBack, what);
         }
-        self.ledger.bring_home(id, key);
+        self.ledger.set_partition(id, key);
         self.topics.part_mut(key).place(offset, &sent, Evidence::Durable, &mut self.findings);
     }
 

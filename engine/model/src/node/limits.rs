@@ -2,19 +2,19 @@
 //! wires and never differ; *process* limits may differ per node, with values for production and for simulation
 //! (small, so that wrap-around and full queues happen all the time). Nothing else in the house holds a limit.
 
+mod clients;
 mod formats;
 mod groups;
 mod nodes;
 mod peers;
 mod retention;
-mod strangers;
 
+pub use clients::*;
 pub use formats::*;
 pub use groups::*;
 pub use nodes::*;
 pub use peers::*;
 pub use retention::*;
-pub use strangers::*;
 
 /// The largest journal of a shard: positions in each of its files take 32 bits.
 pub const JOURNAL_BYTES_MAX: u64 =

@@ -55,13 +55,14 @@ pub(crate) fn consumer(message: &impl Encodable) -> Bytes {
 }
 
 /// Whether somebody must ask for a new id: the group does not know the old one any more.
-pub(crate) fn is_stranger(code: i16) -> bool {
+pub(crate) fn is_unknown_member(code: i16) -> bool {
     [Code::UnknownMember, Code::FencedInstance].iter().any(|known| known.kafka() == code)
 }
 
 /// Whether a member is turned away: it is none any more, or must join again.
 pub(crate) fn turns_away(code: i16) -> bool {
-    is_stranger(code) || [Code::IllegalGeneration, Code::RebalanceInProgress].map(Code::kafka).contains(&code)
+    is_unknown_member(code)
+        || [Code::IllegalGeneration, Code::RebalanceInProgress].map(Code::kafka).contains(&code)
 }
 
 impl MemberAtWork {
@@ -103,7 +104,7 @@ impl MemberAtWork {
         };
         if joined.error_code != codes::NONE {
             groups.membership_response(GROUP, returning, None);
-            if is_stranger(joined.error_code) {
+            if is_unknown_member(joined.error_code) {
                 self.own.lock().id.clear();
             }
             sim.stats.count(&format!("joins refused: {}", joined.error_code), 1);
@@ -167,7 +168,7 @@ impl MemberAtWork {
         let synced = self.coordinator.request(Api::SyncGroup, &request, JOIN_TIMEOUT).await;
         let Some(synced): Option<SyncGroupResponse> = synced else { return };
         if synced.error_code != codes::NONE {
-            if is_stranger(synced.error_code) {
+            if is_unknown_member(synced.error_code) {
                 self.own.lock().id.clear();
             }
             return self.shared.count(&format!("assignments refused: {}", synced.error_code), 1);
@@ -233,7 +234,7 @@ impl MemberAtWork {
         let now = self.backend.now().0;
         self.shared.lock().oracle.turned_away(GROUP, by, now);
         self.part();
-        if is_stranger(code) {
+        if is_unknown_member(code) {
             self.own.lock().id.clear();
         }
     }

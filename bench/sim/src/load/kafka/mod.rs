@@ -8,7 +8,7 @@ mod reading;
 mod session;
 
 pub(crate) use member::{Member, Progress};
-pub(crate) use membership::{consumer, is_stranger, read_assignment, turns_away};
+pub(crate) use membership::{consumer, is_unknown_member, read_assignment, turns_away};
 pub(crate) use producer::KafkaProducer;
 
 use crate::oracle::{Named, PartKey};

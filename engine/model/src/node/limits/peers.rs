@@ -24,7 +24,7 @@ pub const PEER_REQUEST_BYTES: usize = 128;
 /// How long a request waits for a leader of the cluster's metadata or consumer groups: two elections.
 pub const PEER_LEADER_MS_MAX: u64 = 5_000;
 /// Connections on the peers' port that have not proven yet whose they are; further ones are closed without a word.
-pub const PEER_STRANGERS_MAX: usize = 64;
+pub const PEER_UNAUTHENTICATED_MAX: usize = 64;
 /// A hello takes two round trips; slower ones are dropped.
 pub const PEER_HELLO_MS_MAX: u64 = 5_000;
 /// Both ends of a link give a sign of life this often.

@@ -5,7 +5,7 @@ use super::*;
 use crate::greeting::{Greeting, Purpose};
 use crate::{hello, introduce};
 use flumen_io::{Read, Stream};
-use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_STRANGERS_MAX};
+use flumen_model::node::limits::{PEER_HELLO_MS_MAX, PEER_UNAUTHENTICATED_MAX};
 
 /// Why `caller` cannot link to `called`.
 async fn refusal(backend: &MemBackend, caller: &Node<MemBackend>, called: &Node<MemBackend>) -> String {
@@ -149,7 +149,7 @@ fn strangers_are_few_and_members_get_in_when_they_are_gone() {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         let mut silent = Vec::new();
-        for _ in 0..PEER_STRANGERS_MAX {
+        for _ in 0..PEER_UNAUTHENTICATED_MAX {
             silent.push(backend.connect(two.listener.address()).await.expect("it listens"));
         }
         backend.sleep(Duration::from_millis(10)).await;
