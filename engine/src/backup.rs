@@ -217,7 +217,7 @@ impl<B: IoBackend> BackupShard<B> {
         replica: ReplicaId,
     ) {
         if self.log.raft_group(raft_group).is_none() {
-            self.wait_room().await;
+            self.wait_for_capacity().await;
             let birth = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
             self.log.create_raft_group(raft_group, topic, number, replica, birth);
         }
@@ -231,16 +231,16 @@ impl<B: IoBackend> BackupShard<B> {
     }
 
     async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>) -> Result<()> {
-        self.wait_room().await;
+        self.wait_for_capacity().await;
         self.log.checkpoint(log, &*self.machines).await?;
         self.log.hurry();
         self.log.written().await;
         Ok(())
     }
 
-    async fn wait_room(&self) {
+    async fn wait_for_capacity(&self) {
         while !self.log.admits(WRITE_GROUP_BYTES_MAX) {
-            self.log.wait_room().await;
+            self.log.wait_for_capacity().await;
         }
     }
 }

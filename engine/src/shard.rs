@@ -5,6 +5,7 @@ mod acquire;
 mod backfill;
 mod boot;
 mod clock;
+mod disk_health;
 mod epoch;
 mod follow;
 mod future_timestamps;
@@ -23,7 +24,6 @@ mod replica_report;
 mod replicate;
 mod retention;
 mod retire;
-mod room;
 mod scrub;
 mod share_maintenance;
 mod status;
@@ -31,12 +31,12 @@ mod status;
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
+use disk_health::DiskHealth;
 use install::CatchUpState;
 use liveness::PeerLiveness;
 use members::Way;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
-use room::Room;
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
 pub use status::{ReplicaLag, ShardStatus};
@@ -136,7 +136,7 @@ pub struct Shard<B: IoBackend> {
     figures: Figures,
     /// Partitions that are queues at work.
     tended: ShareMaintenance,
-    room: Room,
+    disk_health: DiskHealth,
     retention: RetentionState,
     /// The largest batch that this directory's journal takes.
     batch_bytes_max: usize,
@@ -227,8 +227,8 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Waits until appends are durable or the journal has room; may wake early.
-    pub async fn wait_room(&self) {
-        self.log.wait_room().await;
+    pub async fn wait_for_capacity(&self) {
+        self.log.wait_for_capacity().await;
     }
 
     /// Waits until a batch for a partition would not be refused for want of room, and has the directory take on its format.
@@ -255,7 +255,7 @@ impl<B: IoBackend> Shard<B> {
             }
             self.flush();
             match crowded {
-                true => self.wait_room().await,
+                true => self.wait_for_capacity().await,
                 false => self.progress.notified().await,
             }
         }

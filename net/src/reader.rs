@@ -96,7 +96,7 @@ impl<B: IoBackend> Connection<B> {
         }
         while !self.shard.admits(frame_bytes) && !self.is_closed() {
             self.shard.flush();
-            self.shard.wait_room().await;
+            self.shard.wait_for_capacity().await;
         }
         self.wait_to_pass().await;
     }

@@ -100,7 +100,7 @@ impl<'a> Writer<'a> {
             if self.open.is_empty() && !has_more {
                 return;
             }
-            let (has_room, is_open) = (has_more && self.open.len() < OPEN_MAX, !self.open.is_empty());
+            let (has_capacity, is_open) = (has_more && self.open.len() < OPEN_MAX, !self.open.is_empty());
             tokio::select! {
                 fate = async { (&mut self.open.front_mut().expect("there is one").1).await }, if is_open => {
                     let (number, _) = self.open.pop_front().expect("it was there");
@@ -108,7 +108,7 @@ impl<'a> Writer<'a> {
                         return;
                     }
                 }
-                () = sleep_until(next_burst), if has_room => {
+                () = sleep_until(next_burst), if has_capacity => {
                     (0..1 + chance.below(BURST_MAX)).for_each(|_| self.send(chance));
                     bursts -= 1;
                     if bursts == 0 && chance.below(2) == 0 {

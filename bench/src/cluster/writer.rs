@@ -166,8 +166,8 @@ impl Writer {
             if in_flight.is_empty() && (!goes_on || self.is_done()) {
                 return Ok(());
             }
-            let has_room = goes_on && self.has_more() && self.open.len() < IN_FLIGHT_MAX;
-            if has_room && self.next_burst <= Instant::now() {
+            let has_capacity = goes_on && self.has_more() && self.open.len() < IN_FLIGHT_MAX;
+            if has_capacity && self.next_burst <= Instant::now() {
                 self.bursts -= 1;
                 self.next_burst = Instant::now() + self.scene.script.burst_every;
                 // What was said before a pause of our own is no silence.
@@ -192,7 +192,7 @@ impl Writer {
                     is_refused |= !self.judge(first, &response?);
                     last_response = Instant::now();
                 }
-                () = sleep_until(self.next_burst), if has_room => {}
+                () = sleep_until(self.next_burst), if has_capacity => {}
                 _ = routes.wait_for(|routes| routes.leader(partition) != Some(node)) => return Ok(()),
                 () = sleep_until(last_response + SILENCE_MAX), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
             }

@@ -19,7 +19,7 @@ use works::{GIGABYTE, Site, Work};
 /// The parts of the largest size that are measured.
 const PARTS: [u64; 3] = [100, 10, 1];
 /// Left free beside what is stored.
-const ROOM_BYTES: u64 = 4 * GIGABYTE;
+const SPARE_BYTES: u64 = 4 * GIGABYTE;
 
 /// Runs the works that are asked for, with so many gigabytes stored at most.
 pub(crate) fn run(ground: &Ground, common: &Common, nodes: &dyn Nodes, gigabytes: u32) -> Result<Report> {
@@ -54,8 +54,8 @@ fn chosen(common: &Common, stored_bytes: u64) -> Result<Vec<Work>> {
     }
     let free =
         sys::free_bytes(&common.dir).map_err(|error| failed("cannot ask for the free space", error))?;
-    if common.wants(&["stored"]) && free < stored_bytes + stored_bytes / 8 + ROOM_BYTES {
-        let fit = free.saturating_sub(ROOM_BYTES) / 9 * 8 / GIGABYTE;
+    if common.wants(&["stored"]) && free < stored_bytes + stored_bytes / 8 + SPARE_BYTES {
+        let fit = free.saturating_sub(SPARE_BYTES) / 9 * 8 / GIGABYTE;
         return refuse(format!(
             "{} has room for --gigabytes {fit} at most: say so, or name another --dir",
             common.dir.display()

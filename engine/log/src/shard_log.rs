@@ -38,7 +38,7 @@ use bypass::Bypass;
 pub(crate) use checkpointer::join_parts;
 pub use flumen_model::Pieces;
 pub use install::Image;
-use space::Space;
+use space::DiskSpace;
 
 /// Where a shard lies and how large it may grow.
 #[derive(Clone, Debug)]
@@ -144,10 +144,10 @@ pub struct ShardLog<B: IoBackend> {
     /// Wakes the spreader, the checkpointer and whoever waits for room.
     flush_wake: Notify,
     checkpoint_wake: Notify,
-    room: Notify,
+    capacity_freed: Notify,
     pub(crate) budget: Rc<ReadBudget>,
     pub(crate) open_files: Rc<OpenFiles<B>>,
-    space: Space<B>,
+    space: DiskSpace<B>,
     bypass: Bypass,
     closing: Cell<bool>,
     /// A journal file is not free for entries that are neither applied nor replaced yet.
@@ -189,10 +189,10 @@ impl<B: IoBackend> ShardLog<B> {
             cached_bytes: Cell::new(0),
             flush_wake: Notify::new(),
             checkpoint_wake: Notify::new(),
-            room: Notify::new(),
+            capacity_freed: Notify::new(),
             budget,
             open_files,
-            space: Space::default(),
+            space: DiskSpace::default(),
             bypass: Bypass::new(referenced),
             closing: Cell::new(false),
             awaits_commits: Cell::new(false),
@@ -240,8 +240,8 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Waits for the journal to free room; may wake early.
-    pub async fn wait_room(&self) {
-        self.room.notified().await;
+    pub async fn wait_for_capacity(&self) {
+        self.capacity_freed.notified().await;
     }
 
     /// Whether the directory belongs to a cluster.
@@ -395,7 +395,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.close_journal_when_free();
         self.flush_wake.notify_all();
         self.checkpoint_wake.notify_all();
-        self.room.notify_all();
+        self.capacity_freed.notify_all();
     }
 
     /// What is held for runs is written first.

@@ -108,7 +108,7 @@ impl<B: IoBackend> Shard<B> {
     /// Waits until the journal has room for a command. Not on a full disk, which only what is settled can free.
     pub async fn wait_to_acknowledge(&self) {
         while !self.admits(0) && !self.log.is_full() && !self.closing.get() {
-            let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_room()).await;
+            let _ = timeout(&self.backend, DISK_CHECK_INTERVAL, self.wait_for_capacity()).await;
         }
     }
 

@@ -1,10 +1,10 @@
 //! From a directory to a shard that leads its groups: format what is new, recover what is there, campaign.
 
+use super::disk_health::DiskHealth;
 use super::follow::birth_point;
 use super::install::CatchUpState;
 use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
-use super::room::Room;
 use super::share_maintenance::ShareMaintenance;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::control::Control;
@@ -211,7 +211,7 @@ impl<B: IoBackend> Shard<B> {
             figures: Figures::default(),
             tended: ShareMaintenance::default(),
             retention: RetentionState::default(),
-            room: Room::default(),
+            disk_health: DiskHealth::default(),
             batch_bytes_max,
         };
         let mut internal_raft_groups = BTreeMap::new();

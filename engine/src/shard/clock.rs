@@ -2,8 +2,8 @@
 //! and cost nothing but a look now and then; [`Watch`] says how it is noticed all the same that a node has gone.
 
 use super::Shard;
+use super::disk_health::DiskState;
 use super::liveness::{PeerLiveness, Place};
-use super::room::Disk;
 use crate::raft_replica::RaftReplica;
 use flumen_io::IoBackend;
 use flumen_io::local::timeout;
@@ -167,10 +167,10 @@ impl<B: IoBackend> Shard<B> {
 
     fn tick(&self) {
         self.notice_pause();
-        self.look_at_disk();
+        self.check_disk();
         let now_ticks = self.now_ticks();
         self.awake_at.set(Some(now_ticks));
-        if self.is_disk_another() | self.watch.expire(now_ticks) {
+        if self.has_disk_changed() | self.watch.expire(now_ticks) {
             self.wake_all();
         }
         let mut timed = self.timed.take();
@@ -190,13 +190,13 @@ impl<B: IoBackend> Shard<B> {
     /// one of these takes over. Without room it can serve what there is, and another one had better lead. With a disk that does
     /// nothing its vote never counts.
     fn candidacy(&self, log: &RaftGroupLog<B>, leaderless_ticks: u64) -> Candidacy {
-        let has_room = self.has_room() || log.raft_group().is_state();
+        let has_free_space = self.has_free_space() || log.raft_group().is_state();
         // A newcomer has nothing, and does not know yet what it lacks.
         let has_begun = log.state().start.index > Index(0);
         match (self.disk(), log.is_complete() && has_begun) {
-            (Disk::Hangs, _) => Candidacy::Never,
+            (DiskState::Hung, _) => Candidacy::Never,
             (_, false) if leaderless_ticks < LACKING_PATIENCE_TICKS => Candidacy::Never,
-            (Disk::Works, true) if has_room => Candidacy::Willing,
+            (DiskState::Healthy, true) if has_free_space => Candidacy::Willing,
             _ => Candidacy::IfNeeded,
         }
     }

@@ -183,7 +183,7 @@ impl<B: IoBackend> Shard<B> {
         let until = self.backend.now().plus(LED_WITHIN);
         for some in fresh.chunks(AT_ONCE) {
             while !self.admits(AT_ONCE * 1024) {
-                self.wait_room().await;
+                self.wait_for_capacity().await;
             }
             let mut made: Vec<_> = some.iter().map(|birth| self.create(birth)).collect();
             self.flush();

@@ -59,8 +59,8 @@ impl<B: IoBackend> Shard<B> {
     async fn watch_space(&self) {
         let mut is_blind = false;
         while !self.closing.get() {
-            let seen = self.log.watch_space().await;
-            self.note_room();
+            let seen = self.log.check_disk_space().await;
+            self.update_free_space();
             let was_blind = std::mem::replace(&mut is_blind, seen.is_err());
             match seen {
                 Err(error) if !was_blind => {

@@ -65,7 +65,7 @@ impl<B: IoBackend> Shard<B> {
             last: (driver.term_at(driver.last_index()).unwrap_or_default().0, driver.last_index().0),
             end: log.high_watermark(),
             missing: log.missing(),
-            is_full: !self.has_room(),
+            is_full: !self.has_free_space(),
             fence: fence.map(|(ticket, index)| (ticket, index.0)),
             voters: driver
                 .conf()

@@ -114,7 +114,7 @@ impl Offsets {
         let Commit { subscription: name, time, bounds, entries } = commit;
         let subscription = self.subscriptions.get(&name);
         let growth: u64 = entries.iter().map(|entry| growth_by(subscription, entry)).sum();
-        let subscription = self.room_for(name, growth, bounds)?;
+        let subscription = self.reserve(name, growth, bounds)?;
         let (mut new, mut old) = (0, 0);
         for entry in entries {
             let (key, committed) = entry.at(time);
@@ -132,13 +132,13 @@ impl Offsets {
         let bytes = bytes_of_generation(&group, &generation);
         let old = self.subscriptions.get(&group).and_then(Subscription::generation);
         let old = old.map_or(0, |old| bytes_of_generation(&group, old));
-        self.room_for(group, bytes.saturating_sub(old), bounds)?.set_generation(generation);
+        self.reserve(group, bytes.saturating_sub(old), bounds)?.set_generation(generation);
         self.bytes = self.bytes + bytes - old;
         Ok(Outcome::Committed)
     }
 
     /// The subscription of a name, made when there is none, if the limits let it grow by so many bytes.
-    fn room_for(&mut self, name: SubscriptionName, growth: u64, bounds: Bounds) -> Result<&mut Subscription> {
+    fn reserve(&mut self, name: SubscriptionName, growth: u64, bounds: Bounds) -> Result<&mut Subscription> {
         let is_new = self.subscriptions.get(&name).is_none();
         if is_new && self.subscriptions.len() >= bounds.subscriptions_max as usize {
             return Err(too_many(&name, bounds.subscriptions_max));

@@ -182,7 +182,7 @@ impl Producers {
             self.remember(pending.slot, pending.epoch, pending.batch);
         }
         self.committed_index = self.committed_index.max(index);
-        self.give_room_back();
+        self.shrink_queue();
     }
 
     /// Everything from log index `index` on was cut off the log: as if it had never been prepared.
@@ -200,7 +200,7 @@ impl Producers {
             }
             self.drop_if_empty(pending.slot);
         }
-        self.give_room_back();
+        self.shrink_queue();
     }
 
     /// Takes in a committed batch that recovery reads back from the log, from its header alone. Batches come in the
@@ -387,7 +387,7 @@ impl Producers {
     }
 
     /// A burst must not leave its queue's memory with an idle partition.
-    fn give_room_back(&mut self) {
+    fn shrink_queue(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > QUEUE_KEPT_MAX {
             self.queue.shrink_to(QUEUE_KEPT_MAX);
         }

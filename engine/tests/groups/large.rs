@@ -48,7 +48,7 @@ fn twenty_groups_on_ten_thousand_partitions_outlive_the_turns_of_the_journal_and
         while first.log().journal().turns() < 2 {
             for group in 0..GROUPS {
                 while !first.admits(1 << 20) {
-                    first.wait_room().await;
+                    first.wait_for_capacity().await;
                 }
                 first.request(everywhere(group, offset)).await.unwrap();
             }

@@ -5,11 +5,11 @@
 mod catch_up;
 mod cluster;
 mod corruption;
+mod free_space;
 mod judge;
 mod node;
 mod producer;
 mod quiesce;
-mod room;
 mod state;
 mod watchers;
 mod wire;

@@ -96,10 +96,10 @@ impl HttpServer {
 
 async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
     let listener = TcpListener::from_std(listener).expect("the runtime runs on this thread");
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut is_failing = false;
     loop {
-        let place = room.clone().acquire_owned().await.expect("it is never closed");
+        let permit = permits.clone().acquire_owned().await.expect("it is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
                 is_failing = false;
@@ -107,7 +107,7 @@ async fn accept(listener: std::net::TcpListener, state: Arc<HttpState>) {
                 drop(tokio::spawn(async move {
                     // A client that is too slow, or gone, is nobody's error.
                     let _ = tokio::time::timeout(CONNECTION_TIME_MAX, serve(stream, state)).await;
-                    drop(place);
+                    drop(permit);
                 }));
             }
             Err(error) => {
@@ -164,10 +164,10 @@ impl HttpState {
     /// Runs the check of `flumen cluster check` against this node. The error is the reason why it could not run.
     async fn check(&self, check_kind: Check) -> std::result::Result<Verdict, String> {
         let native = self.native.get().ok_or("the node is starting")?.to_string();
-        let turn = self.checking.clone().lock_owned().await;
+        let guard = self.checking.clone().lock_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
             // Kept until the check ends, even if its client has gone.
-            let _turn = turn;
+            let _guard = guard;
             health::check(&native, check_kind).map_err(|error| error.message.to_string())
         });
         checked.await.map_err(|error| format!("failed to run the check: {error}"))?

@@ -124,7 +124,7 @@ fn everything_else_works(node: &Node, acked: &[usize]) {
 
 /// Tries again until records are taken. Looking at the space and deleting are background work, and may take the time
 /// that a busy machine needs.
-fn wait_for_room(writer: &mut Writer) {
+fn wait_for_space(writer: &mut Writer) {
     for _ in 0..600 {
         if writer.burst().is_empty() {
             return;
@@ -174,7 +174,7 @@ fn a_disk_filled_with_records_refuses_more_serves_all_and_has_room_again_after_a
         node.ok(&["topic", "delete", "other"]);
         let mut more = Writer::new(&node, "big");
         more.next = big.next;
-        wait_for_room(&mut more);
+        wait_for_space(&mut more);
         big.acked.append(&mut more.acked);
         assert_whole(&node, "big", &big.acked, 5);
 
@@ -254,7 +254,7 @@ fn a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a
         node.ok(&["topic", "delete", "other"]);
         let mut more = Writer::new(&node, "big");
         more.next = big.next;
-        wait_for_room(&mut more);
+        wait_for_space(&mut more);
         big.acked.append(&mut more.acked);
 
         node.kill();
@@ -262,7 +262,7 @@ fn a_disk_that_somebody_else_fills_to_the_last_block_costs_no_acked_record_and_a
         std::fs::remove_file(&ballast).unwrap();
         let node = Node::start_with(&data, 1, &[]);
         assert_whole(&node, "big", &big.acked, 5);
-        wait_for_room(&mut Writer::new(&node, "big"));
+        wait_for_space(&mut Writer::new(&node, "big"));
     });
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Connection<B: IoBackend> {
     pub(crate) session: RefCell<Option<(Session, Share)>>,
     /// Its share sessions, and the memory that is counted for them.
     pub(crate) share_sessions: RefCell<ShareSessions>,
-    pub(crate) share_room: RefCell<Share>,
+    pub(crate) share_session_memory: RefCell<Share>,
     /// Its last fetch brought nothing but refusals.
     pub(crate) was_refused: Cell<bool>,
     /// Appends under way that have no answer.
@@ -80,7 +80,7 @@ impl<B: IoBackend> Connection<B> {
         let opened = server.backend().now();
         Rc::new(Connection {
             share_sessions: RefCell::default(),
-            share_room: RefCell::new(server.session_room()),
+            share_session_memory: RefCell::new(server.session_reservation()),
             unsent: RefCell::new(server.budgets().unsent.share()),
             writing_bytes: Cell::new(0),
             server,

@@ -73,13 +73,13 @@ impl<B: IoBackend> Server<B> {
     }
 
     /// No room yet, of that which sessions have.
-    pub(crate) fn session_room(&self) -> Share {
+    pub(crate) fn session_reservation(&self) -> Share {
         self.budgets.sessions.share()
     }
 
     /// Finds room for a fetch session. Without room a client goes on naming all that it wants.
     pub(crate) fn keep(&self, session: Session) -> Option<(Session, Share)> {
-        let mut share = self.session_room();
+        let mut share = self.session_reservation();
         share.resize(session.bytes()).then_some((session, share))
     }
 
@@ -104,7 +104,7 @@ impl<B: IoBackend> Server<B> {
         connection.client.replace(client);
         connection.session.replace(session.and_then(|session| self.keep(session)));
         // Without room here they end with their next requests.
-        connection.share_room.borrow_mut().resize(share_sessions.bytes());
+        connection.share_session_memory.borrow_mut().resize(share_sessions.bytes());
         connection.share_sessions.replace(share_sessions);
         self.connections.borrow_mut().push(Rc::downgrade(&connection));
         drop(self.backend().spawn(connection.clone().run_reader(received)));

@@ -50,7 +50,7 @@ impl<S: Stream> Connection<S> {
     pub(crate) async fn read(
         &self,
         mut received: BytesMut,
-        room: usize,
+        read_bytes: usize,
         mut on_frame: impl FnMut(Received) -> Result<()>,
         before_wait: impl AsyncFn(),
     ) -> Error {
@@ -72,7 +72,7 @@ impl<S: Stream> Connection<S> {
                 received = BytesMut::new();
             }
             had_large |= missing > RECEIVE_BYTES;
-            reserve(&mut received, missing, room);
+            reserve(&mut received, missing, read_bytes);
             let (read, back) = self.stream.read(received).await;
             received = back;
             if let Some(why) = self.ended() {
@@ -88,10 +88,10 @@ impl<S: Stream> Connection<S> {
 }
 
 /// Makes room for what is missing, but never for more than a few times what has come.
-fn reserve(received: &mut BytesMut, missing: usize, room: usize) {
-    let wanted = missing.min(received.len().saturating_mul(GROWTH).max(room));
+fn reserve(received: &mut BytesMut, missing: usize, read_bytes: usize) {
+    let wanted = missing.min(received.len().saturating_mul(GROWTH).max(read_bytes));
     if received.capacity() - received.len() < wanted.max(HEADER_BYTES) {
-        received.reserve(wanted.max(room));
+        received.reserve(wanted.max(read_bytes));
     }
 }
 

@@ -161,10 +161,10 @@ impl Link {
         tracing::debug!(node = %self.node, shard = %self.shard, "linked to another node");
         let connection = Connection::new(stream);
         let (link, of, at) = (self.clone(), links.clone(), connection.clone());
-        let room = if self.unanswered.get() > 0 { RECEIVE_BYTES } else { SIGNS_BYTES };
+        let read_bytes = if self.unanswered.get() > 0 { RECEIVE_BYTES } else { SIGNS_BYTES };
         let listener = links.backend.spawn(async move {
             let take = |frame: Received| link.hear(&of, frame);
-            at.end(at.read(unread, room, take, async || ()).await);
+            at.end(at.read(unread, read_bytes, take, async || ()).await);
             link.wake();
         });
         let (link, of, at) = (self.clone(), links.clone(), connection.clone());

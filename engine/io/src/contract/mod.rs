@@ -78,12 +78,12 @@ pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl
 
 /// Declares one test per promise for a host; `$stages` gives the stages to run each on.
 macro_rules! contract {
-    ($stages:path: $($room:ident :: { $($promise:ident),* $(,)? })*) => {
-        $(mod $room {
+    ($stages:path: $($free_capacity:ident :: { $($promise:ident),* $(,)? })*) => {
+        $(mod $free_capacity {
             $(#[test]
             fn $promise() {
                 for stage in $stages() {
-                    crate::contract::$room::$promise(stage);
+                    crate::contract::$free_capacity::$promise(stage);
                 }
             })*
         })*

@@ -85,9 +85,9 @@ impl Stream for CoreStream {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     // Thousands of idle connections wait here: an empty buffer's memory waits with none of them.
-                    let room = if buf.is_empty() { std::mem::take(&mut buf).capacity() } else { 0 };
+                    let capacity = if buf.is_empty() { std::mem::take(&mut buf).capacity() } else { 0 };
                     let ready = self.ready(Direction::In).await;
-                    buf.reserve(room);
+                    buf.reserve(capacity);
                     if let Err(e) = ready {
                         break Err(e);
                     }

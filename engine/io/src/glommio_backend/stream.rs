@@ -77,8 +77,8 @@ impl GlommioStream {
             return Poll::Ready(Err(e));
         }
         let before = buf.len();
-        let room = buf.capacity() - before;
-        let first = room.min(FIRST_READ_BYTES);
+        let spare = buf.capacity() - before;
+        let first = spare.min(FIRST_READ_BYTES);
         buf.resize(before + first, 0);
         let polled = Pin::new(&mut *self.socket.borrow_mut()).poll_read(cx, &mut buf[before..]);
         let got = match &polled {
@@ -86,7 +86,7 @@ impl GlommioStream {
             _ => 0,
         };
         buf.truncate(before + got);
-        if got == first && room > first {
+        if got == first && spare > first {
             self.read_rest(buf);
         }
         polled.map_ok(|bytes| if bytes == 0 { Read::End } else { Read::Bytes(buf.len() - before) })

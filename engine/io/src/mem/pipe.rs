@@ -194,7 +194,7 @@ impl Pipe {
         });
     }
 
-    fn room(&self) -> usize {
+    fn free_capacity(&self) -> usize {
         PIPE_BYTES - self.state().bytes
     }
 }
@@ -296,7 +296,7 @@ impl End {
         if let Some(e) = self.cannot_send() {
             return Poll::Ready(Err(e));
         }
-        let mut bytes = chunk.len().min(self.tx.room());
+        let mut bytes = chunk.len().min(self.tx.free_capacity());
         if bytes == 0 && !chunk.is_empty() {
             self.tx.state().writer = Some(cx.waker().clone());
             return Poll::Pending;

@@ -51,9 +51,9 @@ pub(crate) fn is_of_one_connection(e: &io::Error) -> bool {
 
 /// Appends what is there to the spare capacity of `buf`, without waiting. 0 is the peer's end.
 pub(crate) fn receive(fd: RawFd, buf: &mut BytesMut) -> io::Result<usize> {
-    let room = buf.spare_capacity_mut();
+    let spare = buf.spare_capacity_mut();
     // SAFETY: the pointer and the length are those of the spare capacity, which the kernel only writes to.
-    let got = unsafe { libc::recv(fd, room.as_mut_ptr().cast(), room.len(), libc::MSG_DONTWAIT) };
+    let got = unsafe { libc::recv(fd, spare.as_mut_ptr().cast(), spare.len(), libc::MSG_DONTWAIT) };
     let got = usize::try_from(got).map_err(|_| io::Error::last_os_error())?;
     // SAFETY: the kernel has written these bytes, and they are within the spare capacity.
     unsafe { buf.set_len(buf.len() + got) };

@@ -50,7 +50,7 @@ pub async fn format_all<B: IoBackend>(
     let total = files.iter().map(|(spec, ..)| spec.file_bytes).sum();
     let missing = files.iter().map(|(spec, _, there)| spec.file_bytes.saturating_sub(*there)).sum();
     if let Some(spec) = specs.first() {
-        room_for(backend, &spec.dir, missing).await?;
+        ensure_free_space(backend, &spec.dir, missing).await?;
     }
     let (files, mut done) = (RefCell::new(files.into_iter()), 0);
     let progress = RefCell::new(|bytes| {
@@ -103,7 +103,7 @@ pub(super) fn dir_failed(dir: &Path, error: &std::io::Error) -> Error {
 }
 
 /// A disk that is too small says so before it is full.
-pub(super) async fn room_for<B: IoBackend>(backend: &B, dir: &Path, bytes: u64) -> Result<()> {
+pub(super) async fn ensure_free_space<B: IoBackend>(backend: &B, dir: &Path, bytes: u64) -> Result<()> {
     let space = backend.space(dir).await.map_err(|error| dir_failed(dir, &error))?;
     if space.free >= bytes {
         return Ok(());

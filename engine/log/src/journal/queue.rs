@@ -90,13 +90,13 @@ impl Queue {
         &mut self,
         own: usize,
         bytes_max: u64,
-        room: u64,
+        free_bytes: u64,
         out: &mut Vec<Frame>,
     ) -> Option<Taken> {
         let (mut frames, mut bytes, mut rows, mut appends) = (0, own, 0, 0);
         for append in &self.appends {
             let cost = spec::cost(bytes + append.bytes, rows + append.rows);
-            if cost > room || (appends > 0 && cost > bytes_max) {
+            if cost > free_bytes || (appends > 0 && cost > bytes_max) {
                 break;
             }
             appends += 1;
@@ -104,7 +104,7 @@ impl Queue {
             bytes += append.bytes;
             rows += append.rows;
         }
-        if appends == 0 && (!self.appends.is_empty() || spec::cost(own, 0) > room) {
+        if appends == 0 && (!self.appends.is_empty() || spec::cost(own, 0) > free_bytes) {
             return None;
         }
         out.extend(self.frames.drain(..frames));

@@ -152,13 +152,13 @@ impl Ring {
     }
 
     /// Bytes left in the current file.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         self.current().header.file_bytes - self.current().place
     }
 
     /// Takes `bytes` of the current file for a write.
     pub(crate) fn place(&mut self, bytes: u64) -> Target {
-        assert!(bytes <= self.room(), "a write never spans files");
+        assert!(bytes <= self.free_bytes(), "a write never spans files");
         let current = self.current.as_mut().expect("an open journal has a current file");
         let target = Target {
             slot: current.slot,
@@ -173,7 +173,7 @@ impl Ring {
 
     /// Bytes that appends may still take, whatever their sizes, with the reserve untouched.
     pub(crate) fn admissible(&self, spec: &JournalSpec) -> u64 {
-        let current = self.room().saturating_sub(spec.append_cost_max());
+        let current = self.free_bytes().saturating_sub(spec.append_cost_max());
         let whole = spec.usable_bytes();
         (current + self.free_files() as u64 * whole).saturating_sub(RESERVE_FILES as u64 * whole)
     }

@@ -1,6 +1,6 @@
 //! Going on to the next file of the ring: it is whole and its header durable before anything is written there.
 
-use crate::shortage::{sync_dir, wait_out};
+use crate::shortage::{retry_while_short, sync_dir};
 use flumen_io::{Buf, Durability, File, IoBackend};
 use flumen_model::Result;
 use flumen_model::node::limits::BLOCK_BYTES;
@@ -15,14 +15,14 @@ use super::scan;
 use super::writer::Journal;
 
 /// How long a journal that closes still waits for a descriptor.
-const PATIENCE_AT_END: Duration = Duration::from_secs(5);
+const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<B: IoBackend> Journal<B> {
     /// Begins the next file: its header is durable in both copies, one after the other, before any write goes
     /// there, so that a crash never damages both.
     pub(super) async fn begin_file(&self) -> Result<()> {
         let start = self.state.borrow_mut().ring.start();
-        self.make_whole(&start).await?;
+        self.ensure_preallocated(&start).await?;
         let header = self.header_of(&start);
         let file = self.file(start.slot);
         for copy in 0..COPIES {
@@ -37,7 +37,7 @@ impl<B: IoBackend> Journal<B> {
             state.stats.files += 1;
         }
         if let Some(slot) = start.surplus {
-            self.give_back(slot).await;
+            self.delete_surplus_file(slot).await;
         }
         Ok(())
     }
@@ -49,7 +49,7 @@ impl<B: IoBackend> Journal<B> {
 
     /// Deletes a file by which the ring once grew. No recovery asks for it any more: the header that was just
     /// written says so.
-    async fn give_back(&self, slot: usize) {
+    async fn delete_surplus_file(&self, slot: usize) {
         self.files.borrow_mut()[slot] = None;
         let path = self.spec.file_path(slot);
         match self.backend.remove_file(&path).await {
@@ -79,7 +79,7 @@ impl<B: IoBackend> Journal<B> {
 
     /// Makes the file that is about to be begun when no file was free: the ring grows rather than stop. Makes
     /// it again when something cut it short.
-    async fn make_whole(&self, start: &Start) -> Result<()> {
+    async fn ensure_preallocated(&self, start: &Start) -> Result<()> {
         let slot = start.slot;
         let size = if start.added { Ok(0) } else { self.file(slot).size() };
         if size.map_err(|error| scan::failed(&self.spec, slot, "measured", &error))? >= self.spec.file_bytes {
@@ -88,9 +88,10 @@ impl<B: IoBackend> Journal<B> {
         tracing::warn!(path = %self.spec.file_path(slot).display(), "no journal file is free: making one");
         let failed = |error| scan::failed(&self.spec, slot, "made", &error);
         // Without a descriptor for it nothing is lost: all appends wait.
-        let file = self.insist(|| prewrite::open(&self.backend, &self.spec, slot)).await.map_err(failed)?;
+        let file =
+            self.with_descriptor(|| prewrite::open(&self.backend, &self.spec, slot)).await.map_err(failed)?;
         prewrite::fill(&self.backend, &self.spec, slot, &file, 0, |_| {}).await?;
-        self.insist(|| sync_dir(&self.backend, &self.spec.dir)).await.map_err(failed)?;
+        self.with_descriptor(|| sync_dir(&self.backend, &self.spec.dir)).await.map_err(failed)?;
         let mut files = self.files.borrow_mut();
         let len = files.len().max(slot + 1);
         files.resize_with(len, || None);
@@ -100,9 +101,12 @@ impl<B: IoBackend> Journal<B> {
 
     /// Does what takes a descriptor, and waits until there is one. A journal that closes does not wait for ever: what
     /// is queued was never acked.
-    async fn insist<T, F: Future<Output = io::Result<T>>>(&self, attempt: impl Fn() -> F) -> io::Result<T> {
+    async fn with_descriptor<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> io::Result<T> {
         let closing_since = Cell::new(None);
-        wait_out(&self.backend, || async {
+        retry_while_short(&self.backend, || async {
             let result = attempt().await;
             if result.is_ok() || !self.state.borrow().closing {
                 return result;
@@ -111,7 +115,7 @@ impl<B: IoBackend> Journal<B> {
             let since = closing_since.get().unwrap_or(now);
             closing_since.set(Some(since));
             // An error of another kind is not waited out.
-            if now.since(since) < PATIENCE_AT_END { result } else { result.map_err(io::Error::other) }
+            if now.since(since) < SHUTDOWN_RETRY_TIMEOUT { result } else { result.map_err(io::Error::other) }
         })
         .await
     }

@@ -2,7 +2,7 @@
 //! their files are not preallocated: a used one is sparse and an unused one is empty, until a node starts on the backup.
 
 use super::file::DATA_START;
-use super::prewrite::{self, WRITE_BYTES, dir_failed, room_for, unused_bytes};
+use super::prewrite::{self, WRITE_BYTES, dir_failed, ensure_free_space, unused_bytes};
 use super::scan::{failed, open_files};
 use super::spec::JournalSpec;
 use flumen_io::{Access, Durability, File, IoBackend};
@@ -76,7 +76,7 @@ pub async fn preallocate<B: IoBackend>(
         .await?;
     }
     if let Some(spec) = specs.first() {
-        room_for(backend, &spec.dir, missing).await?;
+        ensure_free_space(backend, &spec.dir, missing).await?;
     }
     let mut advance = |bytes| {
         done += bytes;

@@ -357,9 +357,9 @@ impl<H: IoBackend> Journal<H> {
 
     fn take(&self, scratch: &mut Scratch, mark: bool) -> Option<Taken> {
         let mut state = self.state.borrow_mut();
-        let room = state.ring.room();
+        let free_bytes = state.ring.free_bytes();
         let own = if mark { frame::frame_bytes(0) } else { 0 };
-        state.queue.take(own, self.spec.write_bytes_max as u64, room, &mut scratch.frames)
+        state.queue.take(own, self.spec.write_bytes_max as u64, free_bytes, &mut scratch.frames)
     }
 
     fn count(&self, bytes: usize, measured: usize, frames: u64, taken: Taken, mark: bool) {

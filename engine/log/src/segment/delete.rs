@@ -19,13 +19,13 @@ const SHRINK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Removes a file, in steps when it is big. A missing one is fine.
 pub(super) async fn remove_file<B: IoBackend>(backend: &B, files: &OpenFiles<B>, path: &Path) -> Result<()> {
-    let result = match files.insist(backend, || backend.path_kind(path)).await {
+    let result = match files.with_descriptor(backend, || backend.path_kind(path)).await {
         Ok(PathKind::File(size)) if size > SHRINK_BYTES => shrink(backend, files, path, size).await,
         Ok(_) => Ok(()),
         Err(error) => Err(error),
     };
     let result = match result {
-        Ok(()) => files.insist(backend, || backend.remove_file(path)).await,
+        Ok(()) => files.with_descriptor(backend, || backend.remove_file(path)).await,
         Err(error) => Err(error),
     };
     match result {
@@ -40,10 +40,10 @@ async fn shrink<B: IoBackend>(
     path: &Path,
     mut size: u64,
 ) -> io::Result<()> {
-    let file = files.insist(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
+    let file = files.with_descriptor(backend, || backend.open(path, FileKind::WRITE_EXISTING)).await?;
     while size > SHRINK_BYTES {
         size -= SHRINK_BYTES;
-        files.insist(backend, || file.truncate(size)).await?;
+        files.with_descriptor(backend, || file.truncate(size)).await?;
         backend.sleep(SHRINK_PAUSE).await;
     }
     Ok(())
@@ -54,13 +54,13 @@ async fn remove_tree<B: IoBackend>(backend: &B, files: &OpenFiles<B>, root: &Pat
     let mut todo = vec![(root.to_owned(), false)];
     while let Some((path, emptied)) = todo.pop() {
         if emptied {
-            let removed = files.insist(backend, || backend.remove_dir(&path)).await;
+            let removed = files.with_descriptor(backend, || backend.remove_dir(&path)).await;
             if let Err(error) = removed.or_else(missing_is_fine) {
                 return Err(write_failed(&path, "delete", &error));
             }
             continue;
         }
-        match files.insist(backend, || backend.path_kind(&path)).await {
+        match files.with_descriptor(backend, || backend.path_kind(&path)).await {
             Ok(PathKind::Directory) => {
                 todo.push((path.clone(), true));
                 todo.extend(list(backend, files, &path).await?.into_iter().map(|entry| (entry, false)));
@@ -81,7 +81,7 @@ pub(crate) async fn list<B: IoBackend>(
     files: &OpenFiles<B>,
     dir: &Path,
 ) -> Result<Vec<PathBuf>> {
-    match files.insist(backend, || backend.list_dir(dir)).await {
+    match files.with_descriptor(backend, || backend.list_dir(dir)).await {
         Ok(entries) => Ok(entries),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(write_failed(dir, "list", &error)),
@@ -110,16 +110,16 @@ pub async fn move_to_trash<B: IoBackend>(
     dir: &Path,
     trash: &Path,
 ) -> Result<Option<PathBuf>> {
-    match files.insist(backend, || backend.path_kind(dir)).await {
+    match files.with_descriptor(backend, || backend.path_kind(dir)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(write_failed(dir, "look at", &error)),
         Ok(_) => {}
     }
-    let made = files.insist(backend, || backend.create_dir_all(trash)).await;
+    let made = files.with_descriptor(backend, || backend.create_dir_all(trash)).await;
     made.map_err(|error| write_failed(trash, "create", &error))?;
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     let doomed = trash.join(format!("{name}-{:016x}", backend.entropy()));
-    match files.insist(backend, || backend.rename(dir, &doomed)).await {
+    match files.with_descriptor(backend, || backend.rename(dir, &doomed)).await {
         // Somebody else deletes it at the same time, and has been faster.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         moved => moved.map_err(|error| write_failed(dir, "move to the trash", &error))?,
@@ -134,7 +134,7 @@ pub async fn move_to_trash<B: IoBackend>(
 /// Removes what deletions that a crash cut short have left in the trash. For boot: the trash is made here, while
 /// there is room for a directory, so that a deletion on a disk without a free block can give room.
 pub async fn empty_trash<B: IoBackend>(backend: &B, files: &OpenFiles<B>, trash: &Path) -> Result<()> {
-    if let Err(error) = files.insist(backend, || backend.create_dir_all(trash)).await {
+    if let Err(error) = files.with_descriptor(backend, || backend.create_dir_all(trash)).await {
         tracing::warn!(dir = %trash.display(), %error, "the trash cannot be made yet: deletions will try again");
     }
     for entry in list(backend, files, trash).await? {

@@ -4,9 +4,9 @@
 use super::index_file::IndexBlock;
 use super::lru::Lru;
 use super::names::DirSyncs;
-use super::room::Shortage;
+use super::room::ShortageTracker;
 use super::spares::RecycledFiles;
-use crate::shortage::{Lack, Refusal};
+use crate::shortage::{Shortage, ShortageError};
 use flumen_io::{Access, IoBackend};
 use flumen_model::{Code, Error};
 use std::cell::{Cell, RefCell};
@@ -49,7 +49,7 @@ pub(crate) fn rebuilt_index_path(dir: &Path, base_offset: u64) -> PathBuf {
 }
 
 /// So many may be open even where others need the descriptors: with less, each write would open its files anew.
-const FEW: usize = 16;
+const OPEN_FILES_MIN: usize = 16;
 
 type FileKey = (u64, u64, FileKind);
 type BlockKey = (u64, u64, u32);
@@ -61,7 +61,7 @@ pub struct OpenFiles<B: IoBackend> {
     blocks: RefCell<Lru<BlockKey, Rc<IndexBlock>>>,
     next_owner: Cell<u64>,
     open_max: usize,
-    pub(super) shortage: Shortage,
+    pub(super) shortage_tracker: ShortageTracker,
     pub(super) recycled: RecycledFiles,
     pub(super) dir_syncs: DirSyncs,
     /// Nobody knows which names are on disk.
@@ -76,7 +76,7 @@ impl<B: IoBackend> OpenFiles<B> {
             blocks: RefCell::new(Lru::new(open_max)),
             next_owner: Cell::new(0),
             open_max,
-            shortage: Shortage::default(),
+            shortage_tracker: ShortageTracker::default(),
             recycled: RecycledFiles::default(),
             dir_syncs: DirSyncs::default(),
             dir_sync_failed: Cell::new(false),
@@ -85,11 +85,11 @@ impl<B: IoBackend> OpenFiles<B> {
 
     /// Closes a quarter of the files, those that were not used for longest, and keeps hardly more open until
     /// [`OpenFiles::allow_all`]. False when none was open.
-    pub(super) fn make_room(&self) -> bool {
+    pub(super) fn close_oldest(&self) -> bool {
         let closed = {
             let files = &mut *self.files.borrow_mut();
             let closed = files.forget_oldest(files.len().div_ceil(4));
-            files.allow(files.len().max(FEW).min(self.open_max));
+            files.allow(files.len().max(OPEN_FILES_MIN).min(self.open_max));
             closed
         };
         !closed.is_empty()
@@ -120,8 +120,8 @@ impl<B: IoBackend> OpenFiles<B> {
     /// Keeps a file open.
     pub(crate) fn put(&self, owner: u64, base_offset: u64, kind: FileKind, file: B::File) {
         // What falls out closes its descriptor: not while the set is borrowed.
-        let fallen = self.files.borrow_mut().put((owner, base_offset, kind), file);
-        drop(fallen);
+        let evicted = self.files.borrow_mut().put((owner, base_offset, kind), file);
+        drop(evicted);
     }
 
     /// An index block in memory.
@@ -159,42 +159,43 @@ impl<B: IoBackend> OpenFiles<B> {
 
 /// Stored data that is damaged or cannot be read, with its place.
 #[derive(Debug)]
-pub(crate) struct Fault {
+pub(crate) struct ReadFault {
     pub(crate) file: PathBuf,
     pub(crate) position: u64,
     pub(crate) what: String,
     /// The machine could not read it for want of this: the data may well be intact.
-    pub(crate) lack: Option<Lack>,
+    pub(crate) shortage: Option<Shortage>,
 }
 
 /// What was read, if it is intact.
-pub(crate) type Checked<T> = Result<T, Fault>;
+pub(crate) type Checked<T> = Result<T, ReadFault>;
 
-impl Fault {
+impl ReadFault {
     /// Damage at a place.
     #[cold]
-    pub(crate) fn new(file: &Path, position: u64, what: impl std::fmt::Display) -> Fault {
-        Fault { file: file.to_owned(), position, what: what.to_string(), lack: None }
+    pub(crate) fn new(file: &Path, position: u64, what: impl std::fmt::Display) -> ReadFault {
+        ReadFault { file: file.to_owned(), position, what: what.to_string(), shortage: None }
     }
 
     /// A read that failed: to the reader the data is as good as damaged, unless the machine only lacks something.
     #[cold]
-    pub(crate) fn read(file: &Path, position: u64, error: &io::Error) -> Fault {
+    pub(crate) fn read(file: &Path, position: u64, error: &io::Error) -> ReadFault {
         let fault = match error.kind() {
-            io::ErrorKind::NotFound => Fault::new(file, position, "the file is missing"),
-            _ => Fault::new(file, position, format_args!("the read failed ({error})")),
+            io::ErrorKind::NotFound => ReadFault::new(file, position, "the file is missing"),
+            _ => ReadFault::new(file, position, format_args!("the read failed ({error})")),
         };
         let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-        Fault { lack: error.lack().or(is_denied.then_some(Lack::Right)), ..fault }
+        ReadFault { shortage: error.shortage().or(is_denied.then_some(Shortage::Permission)), ..fault }
     }
 }
 
-impl From<Fault> for Error {
-    fn from(fault: Fault) -> Error {
-        let Fault { file, position, what, lack } = fault;
+impl From<ReadFault> for Error {
+    fn from(fault: ReadFault) -> Error {
+        let ReadFault { file, position, what, shortage } = fault;
         let file = file.display();
-        if let Some(lack) = lack {
-            let message = format!("{file} cannot be read for the moment: ask again; the node lacks {lack}");
+        if let Some(shortage) = shortage {
+            let message =
+                format!("{file} cannot be read for the moment: ask again; the node lacks {shortage}");
             return Error::new(Code::ReadFailed, message);
         }
         let message =
@@ -205,10 +206,10 @@ impl From<Fault> for Error {
 
 /// A write, flush or change of names that failed.
 #[cold]
-pub(crate) fn write_failed(path: &Path, doing: &str, error: &io::Error) -> Error {
+pub(crate) fn write_failed(path: &Path, action: &str, error: &io::Error) -> Error {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::DiskFull,
         _ => Code::LogFailed,
     };
-    Error::new(code, format!("cannot {doing} {}: {error}", path.display()))
+    Error::new(code, format!("cannot {action} {}: {error}", path.display()))
 }

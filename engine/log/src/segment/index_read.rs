@@ -2,7 +2,7 @@
 //! is verified; a wrong one is damage with file and position. Never guesses.
 
 use super::entry::IndexEntry;
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::index_file::{IndexBlock, block_position, check_header};
 use super::seed::SegmentSeed;
 use super::segments::Segments;
@@ -54,7 +54,7 @@ impl<B: IoBackend> Segments<B> {
         let seed = SegmentSeed::new(self.spec.seed, base_offset);
         let parsed = IndexBlock::parse(&bytes, seed, block, view.entries_in_block(block)).map_err(|at| {
             let path = self.path(base_offset, FileKind::Index);
-            Fault::new(&path, position + at as u64, "the index entry is damaged")
+            ReadFault::new(&path, position + at as u64, "the index entry is damaged")
         })?;
         let parsed = Rc::new(parsed);
         self.spec.open_files.put_block(self.owner, base_offset, block, parsed.clone());
@@ -70,9 +70,9 @@ impl<B: IoBackend> Segments<B> {
     ) -> Checked<Bytes> {
         let path = || self.path(base_offset, FileKind::Index);
         let bytes = stubborn::read_at(file, position, BLOCK_BYTES).await;
-        let bytes = bytes.map_err(|error| Fault::read(&path(), position, &error))?;
+        let bytes = bytes.map_err(|error| ReadFault::read(&path(), position, &error))?;
         if bytes.len() < BLOCK_BYTES {
-            return Err(Fault::new(&path(), position + bytes.len() as u64, "the file ends too early"));
+            return Err(ReadFault::new(&path(), position + bytes.len() as u64, "the file ends too early"));
         }
         Ok(bytes)
     }
@@ -87,7 +87,7 @@ impl<B: IoBackend> Segments<B> {
         let file = self.open_to_read(backend, &path, view).await?;
         let header = self.index_bytes(&file, base_offset, 0).await?;
         let seed = SegmentSeed::new(self.spec.seed, base_offset);
-        check_header(&header, seed, base_offset).map_err(|what| Fault::new(&path, 0, what))?;
+        check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))?;
         self.spec.open_files.put(self.owner, base_offset, FileKind::Index, file.clone());
         Ok(file)
     }
@@ -105,8 +105,9 @@ impl<B: IoBackend> Segments<B> {
     }
 
     async fn open_to_read(&self, backend: &B, path: &Path, view: &View) -> Checked<B::File> {
-        let opened = self.spec.open_files.ask(backend, || backend.open(path, access(view))).await;
-        opened.map_err(|error| Fault::read(path, 0, &error))
+        let opened =
+            self.spec.open_files.try_with_descriptor(backend, || backend.open(path, access(view))).await;
+        opened.map_err(|error| ReadFault::read(path, 0, &error))
     }
 }
 

@@ -4,7 +4,7 @@
 //! that its bytes do not have, so that nothing of it is ever served.
 
 use super::entry::{ChunkMeta, IndexEntry, Place};
-use super::files::{Checked, Fault, FileKind, rebuilt_index_path};
+use super::files::{Checked, FileKind, ReadFault, rebuilt_index_path};
 use super::index_file::{self, Footer};
 use super::sealed::SealedSegment;
 use super::seed::SegmentSeed;
@@ -136,16 +136,17 @@ impl<B: IoBackend> Segments<B> {
         let index = patch.index(self.spec.seed, segment);
         let new = rebuilt_index_path(&self.spec.dir, base_offset);
         let failed =
-            |error: io::Error| Fault::new(&new, 0, format_args!("the index cannot be written ({error})"));
+            |error: io::Error| ReadFault::new(&new, 0, format_args!("the index cannot be written ({error})"));
         let files = &self.spec.open_files;
-        let file = files.insist(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
+        let file =
+            files.with_descriptor(backend, || backend.open(&new, Access::WRITE)).await.map_err(failed)?;
         let mut buf = backend.buf_to_fill(index.len());
         buf.bytes_mut().copy_from_slice(&index);
         file.write_at(buf, 0, Durability::Volatile).await.0.map_err(failed)?;
-        files.insist(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
+        files.with_descriptor(backend, || file.truncate(index.len() as u64)).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
         let path = self.path(base_offset, FileKind::Index);
-        files.insist(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
+        files.with_descriptor(backend, || backend.rename(&new, &path)).await.map_err(failed)?;
         files.forget(self.owner, base_offset);
         self.inner_mut().dirty.retain(|dirty| *dirty != (base_offset, FileKind::Index));
         files.sync_dir(backend, &self.spec.dir).await.map_err(failed)

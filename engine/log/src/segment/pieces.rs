@@ -3,7 +3,7 @@
 //! here.
 
 use super::budget::ReadBudget;
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::seed::SegmentSeed;
 use super::segments::Segments;
 use super::view::View;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// What of a request is intact, and what is wrong behind it.
-type Verified = (Bytes, Option<Fault>);
+type Verified = (Bytes, Option<ReadFault>);
 
 struct Request {
     start: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Pieces<'a, B: IoBackend> {
     /// How much further that moves when the reader gets there and wants more.
     more: u64,
     requests: VecDeque<Request>,
-    failed: Option<Fault>,
+    failed: Option<ReadFault>,
 }
 
 impl<'a, B: IoBackend> Pieces<'a, B> {
@@ -161,7 +161,7 @@ impl<B: IoBackend> VerifiedRead<B> {
         self.backend.yield_now().await;
         match read {
             Ok(bytes) => self.verify(bytes),
-            Err(error) => (Bytes::new(), Some(Fault::read(&self.path, self.start, &error))),
+            Err(error) => (Bytes::new(), Some(ReadFault::read(&self.path, self.start, &error))),
         }
     }
 
@@ -172,14 +172,17 @@ impl<B: IoBackend> VerifiedRead<B> {
             let end = self.len.min(at + CHUNK_BYTES);
             let Some(chunk) = bytes.get(at..end) else {
                 let failed =
-                    Fault::new(&self.path, self.start + bytes.len() as u64, "the file ends too early");
+                    ReadFault::new(&self.path, self.start + bytes.len() as u64, "the file ends too early");
                 bytes.truncate(at);
                 return (bytes, Some(failed));
             };
             let number = ((self.start + at as u64) / CHUNK) as u32;
             if crc32c_append(self.seed.chunk(number), chunk) != expected {
-                let failed =
-                    Fault::new(&self.path, self.start + at as u64, "the chunk does not match its checksum");
+                let failed = ReadFault::new(
+                    &self.path,
+                    self.start + at as u64,
+                    "the chunk does not match its checksum",
+                );
                 bytes.truncate(at);
                 return (bytes, Some(failed));
             }

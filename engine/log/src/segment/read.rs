@@ -4,7 +4,7 @@
 
 use super::budget::ReadBudget;
 use super::cut::{Cutter, Verdict};
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::pieces::Pieces;
 use super::segments::Segments;
 use super::view::View;
@@ -81,9 +81,9 @@ impl<B: IoBackend> Segments<B> {
     }
 
     /// Remembers that a segment is to be looked at as a whole, unless it was the machine that could not read.
-    pub(super) fn suspect(&self, view: &View, fault: Fault) -> Error {
+    pub(super) fn suspect(&self, view: &View, fault: ReadFault) -> Error {
         let inner = &mut *self.inner_mut();
-        if fault.lack.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
+        if fault.shortage.is_none() && !inner.rewrites.contains_key(&view.base_offset()) {
             inner.suspects.insert(view.base_offset());
         }
         fault.into()
@@ -152,7 +152,7 @@ impl<B: IoBackend> Segments<B> {
             match fed {
                 Err(malformed) if taken.get() == 0 => {
                     let path = self.path(view.base_offset(), FileKind::Log);
-                    return Err(Fault::new(&path, malformed.position, malformed.what));
+                    return Err(ReadFault::new(&path, malformed.position, malformed.what));
                 }
                 Err(_) => return Ok(()),
                 Ok(()) => {}
@@ -161,7 +161,7 @@ impl<B: IoBackend> Segments<B> {
         match cutter.cut_off_at() {
             Some(position) if taken.get() == 0 => {
                 let path = self.path(view.base_offset(), FileKind::Log);
-                Err(Fault::new(&path, position, "the segment ends within a batch"))
+                Err(ReadFault::new(&path, position, "the segment ends within a batch"))
             }
             _ => Ok(()),
         }

@@ -3,7 +3,7 @@
 //! below the log start. Never writes to a file of batches, but to seal an active segment.
 
 use super::budget::ReadBudget;
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::patch::Patch;
 use super::segments::Segments;
 use super::verify::Findings;
@@ -37,18 +37,18 @@ impl<B: IoBackend> Segments<B> {
         backend: &B,
         budget: &ReadBudget,
         view: &View,
-        fault: Fault,
+        fault: ReadFault,
     ) -> Checked<()> {
         let base_offset = view.base_offset();
         let path = self.path(base_offset, FileKind::Index);
-        if fault.file != path || fault.lack.is_some() {
+        if fault.file != path || fault.shortage.is_some() {
             return Err(fault);
         }
         let _write_lock = self.write_lock.acquire(1).await;
         let Some(view) = self.view_of(base_offset).filter(|_| self.may_write()) else { return Err(fault) };
         let (findings, patch) = self.scan_segment(backend, budget, view).await;
         if let Some(corruption) = findings.corruptions.iter().find(|corruption| !corruption.in_index) {
-            return Err(Fault::new(&corruption.file, corruption.position, &corruption.what));
+            return Err(ReadFault::new(&corruption.file, corruption.position, &corruption.what));
         }
         if findings.corruptions.is_empty() {
             // Somebody else has mended it meanwhile.
@@ -58,7 +58,7 @@ impl<B: IoBackend> Segments<B> {
             return Err(fault);
         }
         tracing::warn!(path = %path.display(), what = fault.what, "the index is made anew from the batches");
-        let failed = |error: Error| Fault::new(&path, fault.position, error.message);
+        let failed = |error: Error| ReadFault::new(&path, fault.position, error.message);
         self.rebuild_index(backend, budget, base_offset).await.map_err(failed)
     }
 

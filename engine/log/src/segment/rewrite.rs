@@ -143,7 +143,7 @@ impl<B: IoBackend> Segments<B> {
     ) -> Result<()> {
         let (path, files) = (self.path(base_offset, FileKind::Log), &self.spec.open_files);
         files.forget(self.owner, base_offset);
-        let opened = files.insist(backend, || backend.open(&path, Access::WRITE)).await;
+        let opened = files.with_descriptor(backend, || backend.open(&path, Access::WRITE)).await;
         let file = opened.map_err(|error| write_failed(&path, "open", &error))?;
         // It may have been gone.
         self.note_dirty_dir(&self.spec.dir);

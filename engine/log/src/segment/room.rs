@@ -1,8 +1,8 @@
 //! Room for files when the machine refuses to open more: the shard closes some of its own, and who cannot do without
 //! waits. That is told once when it begins and once when it is over. Never closes a file that somebody uses.
 
-use super::files::{Fault, OpenFiles};
-use crate::shortage::{self, Lack, Refusal, wait_out};
+use super::files::{OpenFiles, ReadFault};
+use crate::shortage::{self, Shortage, ShortageError, retry_while_short};
 use flumen_io::{IoBackend, Mono};
 use std::cell::Cell;
 use std::io;
@@ -10,30 +10,30 @@ use std::path::Path;
 use std::time::Duration;
 
 /// A shortage is over when nothing was refused for so long.
-const CALM: Duration = Duration::from_secs(60);
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
 
-impl Refusal for Fault {
-    fn lack(&self) -> Option<Lack> {
-        self.lack.filter(|lack| *lack != Lack::Right)
+impl ShortageError for ReadFault {
+    fn shortage(&self) -> Option<Shortage> {
+        self.shortage.filter(|shortage| *shortage != Shortage::Permission)
     }
 }
 
 /// Since when nothing was refused; none before the first time.
 #[derive(Default)]
-pub(crate) struct Shortage {
+pub(crate) struct ShortageTracker {
     last: Cell<Option<Mono>>,
 }
 
-impl Shortage {
-    fn note(&self, now: Mono, lack: Lack) {
+impl ShortageTracker {
+    fn note(&self, now: Mono, shortage: Shortage) {
         if self.last.replace(Some(now)).is_none() {
-            tracing::warn!(%lack, "an open was refused: segments are closed to make room, and what needs a file waits");
+            tracing::warn!(lack = %shortage, "an open was refused: segments are closed to make room, and what needs a file waits");
         }
     }
 
     /// Whether it has just ended.
     fn ends(&self, now: Mono) -> bool {
-        let ends = self.last.get().is_some_and(|last| now.since(last) >= CALM);
+        let ends = self.last.get().is_some_and(|last| now.since(last) >= QUIET_PERIOD);
         if ends {
             self.last.set(None);
             tracing::info!("files are opened again without a refusal");
@@ -45,16 +45,18 @@ impl Shortage {
 impl<B: IoBackend> OpenFiles<B> {
     /// Does what takes a name or a descriptor, and again as long as closing own files may help. For whoever rather fails
     /// than waits.
-    pub(crate) async fn ask<T, E: Refusal, F: Future<Output = Result<T, E>>>(
+    pub(crate) async fn try_with_descriptor<T, E: ShortageError, F: Future<Output = Result<T, E>>>(
         &self,
         backend: &B,
         attempt: impl Fn() -> F,
     ) -> Result<T, E> {
         loop {
             let result = attempt().await;
-            let Some(lack) = result.as_ref().err().and_then(Refusal::lack) else { return result };
-            self.shortage.note(backend.now(), lack);
-            if !self.make_room() {
+            let Some(shortage) = result.as_ref().err().and_then(ShortageError::shortage) else {
+                return result;
+            };
+            self.shortage_tracker.note(backend.now(), shortage);
+            if !self.close_oldest() {
                 return result;
             }
             // Some hosts close a descriptor only once the core has had a turn.
@@ -63,19 +65,19 @@ impl<B: IoBackend> OpenFiles<B> {
     }
 
     /// The same for what must be done: waits until the machine gives what it takes.
-    pub(crate) async fn insist<T, E: Refusal, F: Future<Output = Result<T, E>>>(
+    pub(crate) async fn with_descriptor<T, E: ShortageError, F: Future<Output = Result<T, E>>>(
         &self,
         backend: &B,
         attempt: impl Fn() -> F,
     ) -> Result<T, E> {
-        wait_out(backend, || self.ask(backend, &attempt)).await
+        retry_while_short(backend, || self.try_with_descriptor(backend, &attempt)).await
     }
 
     /// Makes a directory's names durable. A flush that failed may have lost names of any partition, and a later one might
     /// not tell: it fails the whole shard's.
     pub(crate) async fn sync_dir(&self, backend: &B, dir: &Path) -> io::Result<()> {
         let began = self.dir_syncs.begin();
-        let flushed = self.insist(backend, || shortage::sync_dir(backend, dir)).await;
+        let flushed = self.with_descriptor(backend, || shortage::sync_dir(backend, dir)).await;
         match &flushed {
             Ok(()) => self.dir_syncs.succeeded(dir, began),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -86,7 +88,7 @@ impl<B: IoBackend> OpenFiles<B> {
 
     /// To be called now and then: a shortage that is over is forgotten, and as many files may be open as before.
     pub(crate) fn recover(&self, now: Mono) {
-        if self.shortage.ends(now) {
+        if self.shortage_tracker.ends(now) {
             self.allow_all();
         }
     }

@@ -160,8 +160,10 @@ impl<B: IoBackend> Segments<B> {
         let (path, blocks) =
             (self.path(reference.location.segment, FileKind::Log), reference.location.referenced());
         let (files, bytes) = (&self.spec.open_files, reference.location.referenced_bytes() as usize);
-        let read = match files.insist(backend, || backend.open(&path, Access::READ)).await {
-            Ok(file) => files.insist(backend, || stubborn::read_at(&file, blocks.start, bytes)).await,
+        let read = match files.with_descriptor(backend, || backend.open(&path, Access::READ)).await {
+            Ok(file) => {
+                files.with_descriptor(backend, || stubborn::read_at(&file, blocks.start, bytes)).await
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => Err(error),
             Err(error) => {
                 let message = format!("cannot open {}: {error}; the node's user must own it", path.display());

@@ -38,8 +38,9 @@ impl RecycledFiles {
     fn dir_for(&self, bytes: u64, now: Mono) -> Option<PathBuf> {
         let kept: u64 = self.files.borrow().iter().map(|recycled_file| recycled_file.bytes).sum();
         let is_wanted = self.wanted_at.get().is_some_and(|at| now.since(at) < KEPT_FOR);
-        let has_room = self.files.borrow().len() < RECYCLED_FILES_MAX && kept + bytes <= self.bytes_max.get();
-        self.dir.borrow().clone().filter(|_| is_wanted && has_room)
+        let has_capacity =
+            self.files.borrow().len() < RECYCLED_FILES_MAX && kept + bytes <= self.bytes_max.get();
+        self.dir.borrow().clone().filter(|_| is_wanted && has_capacity)
     }
 }
 

@@ -309,7 +309,7 @@ impl<H: IoBackend> Segments<H> {
     }
 
     async fn open(&self, backend: &H, path: &Path, access: Access) -> io::Result<H::File> {
-        self.spec.open_files.insist(backend, || backend.open(path, access)).await
+        self.spec.open_files.with_descriptor(backend, || backend.open(path, access)).await
     }
 
     /// Opens a file that need not be there. A leftover of a crash is written over: nothing of it was
@@ -346,13 +346,13 @@ impl<H: IoBackend> Segments<H> {
         let (dir, files) = (&self.spec.dir, &self.spec.open_files);
         let mut to_sync: Vec<&Path> = dir.ancestors().skip(1).take(3).collect();
         for missing in dir.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {
-            match files.insist(backend, || backend.path_kind(missing)).await {
+            match files.with_descriptor(backend, || backend.path_kind(missing)).await {
                 Ok(_) => break,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => to_sync.extend(missing.parent()),
                 Err(error) => return Err(write_failed(missing, "look at", &error)),
             }
         }
-        let made = files.insist(backend, || backend.create_dir_all(dir)).await;
+        let made = files.with_descriptor(backend, || backend.create_dir_all(dir)).await;
         made.map_err(|error| write_failed(dir, "create", &error))?;
         to_sync.iter().for_each(|dir| self.note_dirty_dir(dir));
         self.inner_mut().dir_made = true;
@@ -377,7 +377,7 @@ impl<H: IoBackend> Segments<H> {
         let wanted = (allocated + ahead).min(bound).max(end);
         let path = || self.path(base_offset, FileKind::Log);
         let reserve = || file.allocate(allocated, wanted - allocated);
-        let result = self.spec.open_files.insist(backend, reserve).await;
+        let result = self.spec.open_files.with_descriptor(backend, reserve).await;
         result.map_err(|error| write_failed(&path(), "reserve space in", &error))?;
         self.inner_mut().allocated = Some(wanted);
         Ok(())
@@ -424,7 +424,7 @@ impl<H: IoBackend> Segments<H> {
         len: u64,
     ) -> Result<()> {
         // A host may take a descriptor for it.
-        let result = self.spec.open_files.insist(backend, || file.truncate(len)).await;
+        let result = self.spec.open_files.with_descriptor(backend, || file.truncate(len)).await;
         result.map_err(|error| write_failed(&self.path(base_offset, kind), "cut", &error))
     }
 }

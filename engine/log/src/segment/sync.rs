@@ -70,7 +70,11 @@ impl<B: IoBackend> Segments<B> {
                 Some(file) => file,
                 None => {
                     let open = || backend.open(&path, FileKind::WRITE_EXISTING);
-                    self.spec.open_files.insist(backend, open).await.map_err(|error| failed(&path, &error))?
+                    self.spec
+                        .open_files
+                        .with_descriptor(backend, open)
+                        .await
+                        .map_err(|error| failed(&path, &error))?
                 }
             };
             file.sync_data().await.map_err(|error| failed(&path, &error))?;

@@ -6,7 +6,7 @@ mod untold;
 use super::budget::ReadBudget;
 use super::cut::{Cutter, Malformed, Verdict};
 use super::entry::IndexEntry;
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::pieces::Pieces;
 use super::segments::Segments;
 use super::view::View;
@@ -154,7 +154,7 @@ impl<B: IoBackend> Segments<B> {
         while !cutter.stopped() && cutter.position() < chunk_end {
             let fed = match pieces.next().await {
                 Ok(Some(piece)) => cutter.feed(piece, &mut judge).map_err(|Malformed { position, what }| {
-                    Fault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
+                    ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
                 }),
                 Ok(None) => break,
                 Err(fault) => Err(fault),

@@ -5,7 +5,7 @@
 use super::budget::ReadBudget;
 use super::cut::{Cutter, Malformed, Verdict};
 use super::entry::{ENTRY_BYTES, IndexEntry, Place};
-use super::files::{Checked, Fault, FileKind};
+use super::files::{Checked, FileKind, ReadFault};
 use super::index_file::{Footer, INDEX_BLOCK_ENTRIES, block_position, check_header, is_zero};
 use super::patch::Patch;
 use super::seed::SegmentSeed;
@@ -58,7 +58,12 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     pub(super) async fn run(mut self) -> Patch {
         self.patch.entries = self.entries().await;
         let (backend, segments) = (self.backend, self.segments);
-        match segments.spec.open_files.insist(backend, || segments.log_file(backend, &self.view)).await {
+        match segments
+            .spec
+            .open_files
+            .with_descriptor(backend, || segments.log_file(backend, &self.view))
+            .await
+        {
             Ok(file) => self.batches(&file).await,
             Err(fault) if self.view.disk_bytes() > 0 => {
                 self.report_corruption(fault);
@@ -98,13 +103,13 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         self.end_stretch(end_offset);
     }
 
-    fn fault(&self, position: u64, what: impl std::fmt::Display) -> Fault {
-        Fault::new(&self.segments.path(self.view.base_offset(), FileKind::Log), position, what)
+    fn fault(&self, position: u64, what: impl std::fmt::Display) -> ReadFault {
+        ReadFault::new(&self.segments.path(self.view.base_offset(), FileKind::Log), position, what)
     }
 
     /// Damage among the batches: from the offset that comes next on they are lost, until one is found again.
-    fn report_corruption(&mut self, fault: Fault) {
-        let Fault { file, position, what, .. } = fault;
+    fn report_corruption(&mut self, fault: ReadFault) {
+        let ReadFault { file, position, what, .. } = fault;
         self.batches = None;
         let corruption =
             SegmentCorruption { file, position, from: Offset(self.next_offset), in_index: false, what };
@@ -112,8 +117,8 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     }
 
     /// Damage in the index alone.
-    fn report_index_corruption(&mut self, fault: Fault) {
-        let Fault { file, position, what, .. } = fault;
+    fn report_index_corruption(&mut self, fault: ReadFault) {
+        let ReadFault { file, position, what, .. } = fault;
         if !self.is_gone() {
             let from = Offset(self.view.base_offset());
             self.visitor.on_corruption(SegmentCorruption { file, position, from, in_index: true, what });
@@ -185,7 +190,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         };
         let header = self.index_bytes(&file, 0).await;
         let checked = header.and_then(|header| {
-            check_header(&header, seed, base_offset).map_err(|what| Fault::new(&path, 0, what))
+            check_header(&header, seed, base_offset).map_err(|what| ReadFault::new(&path, 0, what))
         });
         if let Err(fault) = checked {
             self.patch.is_own = false;
@@ -195,15 +200,18 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
     }
 
     async fn open(&self, path: &Path) -> Checked<B::File> {
-        let opened =
-            self.segments.spec.open_files.insist(self.backend, || self.backend.open(path, Access::READ));
-        opened.await.map_err(|error| Fault::read(path, 0, &error))
+        let opened = self
+            .segments
+            .spec
+            .open_files
+            .with_descriptor(self.backend, || self.backend.open(path, Access::READ));
+        opened.await.map_err(|error| ReadFault::read(path, 0, &error))
     }
 
     /// One block of the index file, whole.
     async fn index_bytes(&self, file: &B::File, position: u64) -> Checked<Bytes> {
         let read = || self.segments.index_bytes(file, self.view.base_offset(), position);
-        self.segments.spec.open_files.insist(self.backend, read).await
+        self.segments.spec.open_files.with_descriptor(self.backend, read).await
     }
 
     /// The bytes of a block of entries; its first wrong place is reported.
@@ -223,7 +231,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         if let Some(wrong) = wrong.or((!is_zero(&bytes[used * ENTRY_BYTES..])).then_some(used)) {
             let path = self.segments.path(base_offset, FileKind::Index);
             let at = position + (wrong * ENTRY_BYTES) as u64;
-            self.report_index_corruption(Fault::new(&path, at, "the index entry is damaged"));
+            self.report_index_corruption(ReadFault::new(&path, at, "the index entry is damaged"));
         }
         Some(bytes)
     }
@@ -234,10 +242,10 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         let len = (self.view.disk_blocks() - start).min(CHUNK) as usize;
         let permit = self.budget.take(len).await;
         let read = || stubborn::read_at(file, start, len);
-        let read = self.segments.spec.open_files.insist(self.backend, read).await;
+        let read = self.segments.spec.open_files.with_descriptor(self.backend, read).await;
         drop(permit);
         let path = || self.segments.path(self.view.base_offset(), FileKind::Log);
-        let mut bytes = read.map_err(|error| Fault::read(&path(), start, &error))?;
+        let mut bytes = read.map_err(|error| ReadFault::read(&path(), start, &error))?;
         let pause = self.visitor.read(bytes.len());
         if !pause.is_zero() {
             self.backend.sleep(pause).await;
@@ -323,7 +331,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
         let path = self.segments.path(segment.base_offset, FileKind::Index);
         let block = match self.open(&path).await {
             Ok(file) => self.index_bytes(&file, position).await,
-            Err(fault) => Err(Fault { position, ..fault }),
+            Err(fault) => Err(ReadFault { position, ..fault }),
         };
         let seed = SegmentSeed::new(self.segments.spec.seed, segment.base_offset);
         let what = match block.map(|block| Footer::parse(&block, seed)) {
@@ -332,7 +340,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
             Ok(None) => "the footer of the index is damaged",
             Err(fault) => return self.report_index_corruption(fault),
         };
-        self.report_index_corruption(Fault::new(&path, position, what));
+        self.report_index_corruption(ReadFault::new(&path, position, what));
     }
 }
 

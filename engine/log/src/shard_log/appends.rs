@@ -111,7 +111,7 @@ impl<B: IoBackend> ShardLog<B> {
         while self.in_flight.borrow().front().is_some_and(|(first, _)| Some(*first) <= last)
             && !self.closing.get()
         {
-            self.room.notified().await;
+            self.capacity_freed.notified().await;
         }
     }
 
@@ -125,7 +125,7 @@ impl<B: IoBackend> ShardLog<B> {
                 events.durable(&readys);
                 readys.clear();
                 self.removal.set(self.removal.get().filter(|ticket| *ticket > durable.up_to));
-                self.room.notify_all();
+                self.capacity_freed.notify_all();
             })
             .await
     }

@@ -216,7 +216,7 @@ impl<B: IoBackend> ShardLog<B> {
         let waits =
             || self.bypass.held.borrow().values().flat_map(VecDeque::front).any(|first| first.number < next);
         while waits() && !self.closing.get() {
-            self.room.notified().await;
+            self.capacity_freed.notified().await;
         }
     }
 

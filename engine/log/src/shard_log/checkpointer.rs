@@ -93,7 +93,7 @@ impl<B: IoBackend> ShardLog<B> {
         self.journal.release(oldest.seq);
         self.journal.allow_files(self.files_needed());
         self.bump(|stats| stats.files_freed += 1);
-        self.room.notify_all();
+        self.capacity_freed.notify_all();
         Ok(true)
     }
 

@@ -54,7 +54,7 @@ impl<B: IoBackend> ShardLog<B> {
     async fn is_written(&self, ticket: Ticket) -> bool {
         let waits = || self.in_flight.borrow().front().is_some_and(|(oldest, _)| *oldest <= ticket);
         while waits() && !self.closing.get() {
-            self.room.notified().await;
+            self.capacity_freed.notified().await;
         }
         !waits()
     }

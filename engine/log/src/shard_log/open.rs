@@ -49,7 +49,7 @@ impl<B: IoBackend> ShardLog<B> {
         let payloads = open.iter().map(|entry| entry.data.len()).chain([last_part, 0, 0]);
         let bytes = payloads.map(frame_bytes).sum::<usize>();
         if bytes > self.journal.append_bytes_max() {
-            return self.make_place(log, bytes).await;
+            return self.enable_large_appends(log, bytes).await;
         }
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: open, ..Write::default() };
@@ -65,7 +65,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Large appends are taken from the next time on, unless even they are too small.
-    async fn make_place(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
+    async fn enable_large_appends(&self, log: &RaftGroupLog<B>, bytes: usize) -> Result<()> {
         if !self.journal.takes_large() && bytes <= append_bytes_max(self.spec.journal_file_bytes) {
             self.enable_feature(Feature::LargeBatches).await?;
             self.journal.take_large();

@@ -16,7 +16,7 @@ impl<B: IoBackend> ShardLog<B> {
             // Another replica of the group must not hear that these are durable.
             self.in_flight.borrow_mut().retain(|(_, what)| what.raft_group() != raft_group);
             self.bypass.forget(raft_group);
-            self.room.notify_all();
+            self.capacity_freed.notify_all();
             let cached = log.segments().map_or(0, Segments::cached_bytes);
             tracing::debug!(group = raft_group.0, cached, "group forgotten");
             if self.is_member.get() {
@@ -40,7 +40,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// any. Waits until the journal says for good that the replica before is removed, or a start would miss them.
     pub async fn discard_partition(&self, topic: TopicId, partition: PartitionNumber) -> Result<bool> {
         while self.removal.get().is_some() {
-            self.room.notified().await;
+            self.capacity_freed.notified().await;
         }
         let (partition, trash) = (self.spec.partition_dir(topic, partition), self.spec.trash_dir());
         let moved = segment::move_to_trash(&self.backend, &self.open_files, &partition, &trash).await;

@@ -58,7 +58,7 @@ impl<B: IoBackend> ShardLog<B> {
             }
             Err(error) if error.code == Code::DiskFull => {
                 // The journal still has it: it is tried again when there is room.
-                self.space.starve(log, &error);
+                self.space.defer_flush(log, &error);
                 Ok(())
             }
             Err(error) => Err(error),

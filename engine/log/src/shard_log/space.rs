@@ -15,43 +15,43 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// What a shard knows of its space.
-pub(super) struct Space<B: IoBackend> {
+pub(super) struct DiskSpace<B: IoBackend> {
     /// Users' records are refused.
     full: Cell<bool>,
     /// While full: the free bytes at the last look, and the most that were seen, capped at `limits.disk_refuse_bytes`.
     margin: Cell<(u64, u64)>,
     /// The warning was given.
-    short: Cell<bool>,
+    is_low: Cell<bool>,
     /// The reserve's file is whole. Nobody has looked before the first [`ShardLog::watch_space`].
     reserve: Cell<bool>,
     /// Something other than spreading found no room.
-    wanted: Cell<bool>,
+    needs_space: Cell<bool>,
     /// Groups whose batches found no room in a segment.
-    starved: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
+    deferred_flushes: RefCell<BTreeMap<RaftGroupId, Rc<RaftGroupLog<B>>>>,
 }
 
-impl<B: IoBackend> Default for Space<B> {
-    fn default() -> Space<B> {
-        Space {
+impl<B: IoBackend> Default for DiskSpace<B> {
+    fn default() -> DiskSpace<B> {
+        DiskSpace {
             full: Cell::new(false),
             margin: Cell::default(),
-            short: Cell::new(false),
+            is_low: Cell::new(false),
             reserve: Cell::new(false),
-            wanted: Cell::new(false),
-            starved: RefCell::default(),
+            needs_space: Cell::new(false),
+            deferred_flushes: RefCell::default(),
         }
     }
 }
 
-impl<B: IoBackend> Space<B> {
+impl<B: IoBackend> DiskSpace<B> {
     pub(super) fn is_full(&self) -> bool {
         self.full.get()
     }
 
     /// A group's batches stay in memory and journal for lack of room.
-    pub(super) fn starve(&self, log: &Rc<RaftGroupLog<B>>, error: &Error) {
-        self.starved.borrow_mut().insert(log.raft_group(), log.clone());
-        self.refuse(&error.message);
+    pub(super) fn defer_flush(&self, log: &Rc<RaftGroupLog<B>>, error: &Error) {
+        self.deferred_flushes.borrow_mut().insert(log.raft_group(), log.clone());
+        self.reject_produce(&error.message);
     }
 
     /// Gives the reserve back at the next look when it was room that lacked.
@@ -59,13 +59,13 @@ impl<B: IoBackend> Space<B> {
         if let Err(error) = &result
             && error.code == Code::DiskFull
         {
-            self.wanted.set(true);
-            self.refuse(&error.message);
+            self.needs_space.set(true);
+            self.reject_produce(&error.message);
         }
         result
     }
 
-    fn refuse(&self, reason: &str) {
+    fn reject_produce(&self, reason: &str) {
         if !self.full.replace(true) {
             tracing::error!(
                 reason,
@@ -74,14 +74,14 @@ impl<B: IoBackend> Space<B> {
         }
     }
 
-    fn accept(&self, free: u64) {
+    fn resume_produce(&self, free: u64) {
         if self.full.replace(false) {
             tracing::warn!(free, "space again: users' records are taken");
         }
     }
 
-    fn is_starved(&self) -> bool {
-        self.wanted.get() || !self.starved.borrow().is_empty()
+    fn is_out_of_space(&self) -> bool {
+        self.needs_space.get() || !self.deferred_flushes.borrow().is_empty()
     }
 }
 
@@ -95,7 +95,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// data to be deleted may use that space.
     pub fn has_margin(&self) -> bool {
         let (free, most) = self.space.margin.get();
-        free > most / 2 && !self.space.is_starved()
+        free > most / 2 && !self.space.is_out_of_space()
     }
 
     /// Looks at the free space and applies the watermarks; tries again what found no room. Returns the free bytes.
@@ -103,60 +103,66 @@ impl<B: IoBackend> ShardLog<B> {
     ///
     /// # Errors
     /// What the filesystem says, other than that it is full. Nothing is lost with that: look again.
-    pub async fn watch_space(&self) -> Result<u64> {
+    pub async fn check_disk_space(&self) -> Result<u64> {
         let limits = &self.spec.limits;
         self.open_files.recover(self.backend.now());
-        self.keep_descriptor().await;
+        self.ensure_journal_descriptor().await;
         let free = self.free_bytes().await?;
-        let was_starved = self.space.is_starved();
-        if was_starved {
+        let was_out_of_space = self.space.is_out_of_space();
+        if was_out_of_space {
             self.release_reserve().await?;
-            self.space.wanted.set(false);
-            self.space.starved.take().values().for_each(|log| self.queue_flush(log));
+            self.space.needs_space.set(false);
+            self.space.deferred_flushes.take().values().for_each(|log| self.queue_flush(log));
         } else if !self.space.reserve.get() {
-            self.keep_reserve(free).await?;
+            self.ensure_reserve(free).await?;
         }
         if free < limits.disk_refuse_bytes {
-            self.space.refuse("less is free than limits.disk_refuse_bytes");
+            self.space.reject_produce("less is free than limits.disk_refuse_bytes");
         } else if !self.space.reserve.get() {
-            self.space.refuse("there is no room for limits.disk_reserve_bytes");
-        } else if !self.space.is_starved() {
-            self.space.accept(free);
+            self.space.reject_produce("there is no room for limits.disk_reserve_bytes");
+        } else if !self.space.is_out_of_space() {
+            self.space.resume_produce(free);
         }
         let most = self.space.margin.get().1.max(free).min(limits.disk_refuse_bytes);
         // A quota can end before the filesystem does.
-        let usable = if was_starved { 0 } else { free };
+        let usable = if was_out_of_space { 0 } else { free };
         self.space.margin.set(if self.is_full() { (usable, most) } else { (0, 0) });
-        let short = free < limits.disk_warn_bytes;
-        if !self.space.short.replace(short) && short && !self.is_full() {
+        let is_low = free < limits.disk_warn_bytes;
+        if !self.space.is_low.replace(is_low) && is_low && !self.is_full() {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");
         }
-        let spare_bytes = if short || self.is_full() { 0 } else { limits.spare_bytes_max };
+        let recycled_bytes = if is_low || self.is_full() { 0 } else { limits.spare_bytes_max };
         if self.bypass.is_enabled.get() {
             self.open_files
-                .expire_recycled_files(&self.backend, self.spec.dir.join("spare"), spare_bytes)
+                .expire_recycled_files(&self.backend, self.spec.dir.join("spare"), recycled_bytes)
                 .await;
         }
         Ok(free)
     }
 
     /// A journal without a free file makes one: segments are closed for it where there is no descriptor left.
-    async fn keep_descriptor(&self) {
+    async fn ensure_journal_descriptor(&self) {
         if self.journal.free_files() == 0 {
             let path = self.reserve_path();
-            drop(self.open_files.ask(&self.backend, || self.backend.open(&path, Access::READ)).await);
+            drop(
+                self.open_files
+                    .try_with_descriptor(&self.backend, || self.backend.open(&path, Access::READ))
+                    .await,
+            );
         }
     }
 
     async fn free_bytes(&self) -> Result<u64> {
         let dir: &Path = &self.spec.dir;
         let space =
-            self.open_files.insist(&self.backend, || self.backend.space(dir)).await.map_err(|error| {
-                Error::new(
-                    Code::LogFailed,
-                    format!("cannot read the free space of {}: {error}", dir.display()),
-                )
-            })?;
+            self.open_files.with_descriptor(&self.backend, || self.backend.space(dir)).await.map_err(
+                |error| {
+                    Error::new(
+                        Code::LogFailed,
+                        format!("cannot read the free space of {}: {error}", dir.display()),
+                    )
+                },
+            )?;
         Ok(space.free)
     }
 
@@ -165,7 +171,7 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Finds the reserve's file of an earlier run, or makes one where there is room for it.
-    async fn keep_reserve(&self, free: u64) -> Result<()> {
+    async fn ensure_reserve(&self, free: u64) -> Result<()> {
         let (path, bytes) = (self.reserve_path(), self.spec.reserve_bytes);
         if bytes == 0 {
             self.release_reserve().await?;
@@ -173,10 +179,11 @@ impl<B: IoBackend> ShardLog<B> {
             return Ok(());
         }
         // The file of another size that an earlier run left is room for this one.
-        let found = match self.open_files.insist(&self.backend, || self.backend.path_kind(&path)).await {
-            Ok(PathKind::File(found)) => found,
-            _ => 0,
-        };
+        let found =
+            match self.open_files.with_descriptor(&self.backend, || self.backend.path_kind(&path)).await {
+                Ok(PathKind::File(found)) => found,
+                _ => 0,
+            };
         let made = match found == bytes {
             true => Ok(()),
             false if free + found < self.spec.limits.disk_refuse_bytes + bytes => return Ok(()),
@@ -192,20 +199,20 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     async fn make_reserve(&self, path: &Path, bytes: u64) -> Result<()> {
-        let failed = |doing, error| write_failed(path, doing, &error);
+        let failed = |action, error| write_failed(path, action, &error);
         let (backend, files) = (&self.backend, &self.open_files);
-        let opened = files.insist(backend, || backend.open(path, Access::WRITE)).await;
+        let opened = files.with_descriptor(backend, || backend.open(path, Access::WRITE)).await;
         let file = opened.map_err(|error| failed("create", error))?;
         // Another size may have been configured before.
-        files.insist(backend, || file.truncate(0)).await.map_err(|error| failed("cut", error))?;
-        let allocated = files.insist(backend, || file.allocate(0, bytes)).await;
+        files.with_descriptor(backend, || file.truncate(0)).await.map_err(|error| failed("cut", error))?;
+        let allocated = files.with_descriptor(backend, || file.allocate(0, bytes)).await;
         allocated.map_err(|error| failed("reserve space in", error))
     }
 
     /// Gives the reserve back to the filesystem.
     async fn release_reserve(&self) -> Result<()> {
         let path = self.reserve_path();
-        match self.open_files.insist(&self.backend, || self.backend.remove_file(&path)).await {
+        match self.open_files.with_descriptor(&self.backend, || self.backend.remove_file(&path)).await {
             Ok(()) if self.space.reserve.replace(false) => {
                 tracing::warn!(
                     bytes = self.spec.reserve_bytes,

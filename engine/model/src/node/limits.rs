@@ -32,7 +32,7 @@ pub const DISK_REFUSE_PART: u64 = 16;
 /// The same for the reserve.
 pub const DISK_RESERVE_PART: u64 = 32;
 /// What a disk must have for records beside all that.
-pub const RECORDS_ROOM_BYTES_MIN: u64 = 16 << 20;
+pub const RECORDS_SPACE_BYTES_MIN: u64 = 16 << 20;
 /// The caches of all shards take one part in so many of the memory.
 pub const CACHES_MEMORY_PART: u64 = 4;
 /// Descriptors of a node beside those of shards and connections: listeners, logs, operators, whoever is turned away.

@@ -261,7 +261,7 @@ impl ConsumerGroup {
             self.rename(turn, &holder, id);
         }
         if !self.members.contains_key(id) {
-            self.check_room(turn)?;
+            self.check_capacity(turn)?;
             self.add(turn, id, request.instance.as_deref(), turn.session_ms);
         }
         let member = self.members.get_mut(id).expect("it is there by now");
@@ -296,11 +296,11 @@ impl ConsumerGroup {
         match request.instance.as_ref().is_some_and(has_place) || self.members.contains_key(&*request.member)
         {
             true => Ok(()),
-            false => self.check_room(turn),
+            false => self.check_capacity(turn),
         }
     }
 
-    fn check_room(&self, turn: &Turn<'_>) -> Result<()> {
+    fn check_capacity(&self, turn: &Turn<'_>) -> Result<()> {
         let max = turn.settings.members_max;
         if self.members.len() < max {
             return Ok(());

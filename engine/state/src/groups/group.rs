@@ -167,7 +167,7 @@ impl Group {
         request: JoinGroup,
         chance: u128,
     ) -> Result<()> {
-        self.check_room(turn.settings, &request)?;
+        self.check_capacity(turn.settings, &request)?;
         self.check_protocols(&request)?;
         if request.member.is_empty() {
             self.join_new(turn, call, request, chance);
@@ -397,7 +397,7 @@ impl Group {
         }
     }
 
-    fn check_room(&self, settings: &Settings, request: &JoinGroup) -> Result<()> {
+    fn check_capacity(&self, settings: &Settings, request: &JoinGroup) -> Result<()> {
         let waiting = || self.members.values().filter(|member| member.joining.is_some()).count();
         let known = self.known(request);
         let is_full = match self.phase {

@@ -87,7 +87,7 @@ impl Loads {
 
     fn full(&self, candidates: &[Candidate<'_>], wanted: &Wanted<'_>) -> Error {
         let Wanted { partitions, per_shard_max, .. } = wanted;
-        let full = candidates.iter().filter(|candidate| !candidate.has_room(*per_shard_max));
+        let full = candidates.iter().filter(|candidate| !candidate.has_capacity(*per_shard_max));
         let full = full.map(|Candidate { node, .. }| {
             let of = (0..node.shards).map(|shard| u64::from(self.of(node.id, ShardId(shard))));
             let (id, held, shards) = (node.id, of.sum::<u64>(), node.shards);
@@ -120,7 +120,7 @@ fn place_one(candidates: &mut [Candidate<'_>], raft_group: u64, wanted: &Wanted<
         // Two nodes are one voter and its copies: all voters on one node, or the loss of either would stop something.
         let choice = if is_first && candidates.len() < REPLICAS_MAX { 1 } else { candidates.len() };
         let free = candidates[..choice].iter_mut().filter(|candidate| {
-            candidate.has_room(wanted.per_shard_max)
+            candidate.has_capacity(wanted.per_shard_max)
                 && places.iter().all(|(node, _)| *node != candidate.node.id)
         });
         let best = free.min_by_key(|candidate| {
@@ -172,7 +172,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    fn has_room(&self, per_shard_max: u32) -> bool {
+    fn has_capacity(&self, per_shard_max: u32) -> bool {
         self.by_load.peek().is_some_and(|Reverse((held, _))| *held < per_shard_max)
     }
 

@@ -2,7 +2,7 @@
 //! Bytes in, events out. Never a socket, a clock, or a second try: who lost a connection opens another one.
 
 use crate::core::outgoing::Outgoing;
-use crate::core::receive::Receive;
+use crate::core::receive::ReceiveBuffer;
 use bytes::{Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, ShardId};
 use flumen_wire::node::{self, FEATURE_SKIP, Skip};
@@ -63,7 +63,7 @@ struct Pending {
 /// The state of one connection.
 #[derive(Debug)]
 pub struct Connection {
-    receive: Receive,
+    receive: ReceiveBuffer,
     outgoing: Outgoing,
     pending: VecDeque<Pending>,
     last_correlation: u32,
@@ -105,7 +105,7 @@ impl Connection {
         let mut outgoing = Outgoing::default();
         encode_opening(HELLO_CORRELATION, hello, outgoing.pack())?;
         Ok(Connection {
-            receive: Receive::default(),
+            receive: ReceiveBuffer::default(),
             outgoing,
             pending: VecDeque::new(),
             last_correlation: HELLO_CORRELATION,
@@ -204,7 +204,7 @@ impl Connection {
 
     /// Room for the next read; never empty.
     pub fn room(&mut self) -> &mut [u8] {
-        self.receive.room()
+        self.receive.spare()
     }
 
     /// So many bytes were read into the room.

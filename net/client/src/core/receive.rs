@@ -7,15 +7,15 @@ use flumen_model::limits::FRAME_BYTES_MAX;
 use flumen_wire::{FRAME_HEADER_BYTES, FrameHeader, Next, frame};
 
 /// Memory is taken in pieces of this size.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// A read into less room than this is not worth its call.
-const ROOM_BYTES_MIN: usize = 4 * 1024;
+const READ_BYTES_MIN: usize = 4 * 1024;
 /// For a large frame, so many times what has come is taken at once.
 const GROWTH: usize = 4;
 
 /// A receive buffer.
 #[derive(Debug, Default)]
-pub(crate) struct Receive {
+pub(crate) struct ReceiveBuffer {
     /// What came, and behind it room that is zeroed once, so that a plain read may write into it.
     buf: BytesMut,
     filled: usize,
@@ -23,13 +23,13 @@ pub(crate) struct Receive {
     missing: usize,
 }
 
-impl Receive {
+impl ReceiveBuffer {
     /// Room for the next read; never empty.
-    pub(crate) fn room(&mut self) -> &mut [u8] {
-        let earned = self.filled.saturating_mul(GROWTH).max(ROOM_BYTES_MIN);
-        let wanted = self.missing.clamp(ROOM_BYTES_MIN, earned);
+    pub(crate) fn spare(&mut self) -> &mut [u8] {
+        let earned = self.filled.saturating_mul(GROWTH).max(READ_BYTES_MIN);
+        let wanted = self.missing.clamp(READ_BYTES_MIN, earned);
         if self.buf.len() - self.filled < wanted {
-            self.buf.resize(self.filled + wanted.max(PIECE_BYTES), 0);
+            self.buf.resize(self.filled + wanted.max(CHUNK_BYTES), 0);
         }
         &mut self.buf[self.filled..]
     }
@@ -65,11 +65,11 @@ mod tests {
     use super::*;
     use flumen_wire::{PingRequest, encode_request};
 
-    fn give(receive: &mut Receive, mut bytes: &[u8]) {
+    fn give(receive: &mut ReceiveBuffer, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let room = receive.room();
-            let take = room.len().min(bytes.len());
-            room[..take].copy_from_slice(&bytes[..take]);
+            let spare = receive.spare();
+            let take = spare.len().min(bytes.len());
+            spare[..take].copy_from_slice(&bytes[..take]);
             receive.filled(take);
             bytes = &bytes[take..];
         }
@@ -82,7 +82,7 @@ mod tests {
             encode_request(correlation, &PingRequest {}, &mut bytes).unwrap();
         }
         for step in [1, 7, 16, 40, 5000] {
-            let mut receive = Receive::default();
+            let mut receive = ReceiveBuffer::default();
             let mut found = 0;
             for piece in bytes.chunks(step) {
                 give(&mut receive, piece);
@@ -97,19 +97,19 @@ mod tests {
 
     #[test]
     fn a_length_field_takes_only_a_few_times_what_came() {
-        let mut receive = Receive::default();
+        let mut receive = ReceiveBuffer::default();
         let header = [&(FRAME_BYTES_MAX as u32).to_le_bytes()[..], &[4, 0x80, 1, 0], &[0; 8]].concat();
         give(&mut receive, &header);
         assert_eq!(receive.next_frame().unwrap(), None);
-        assert!(receive.room().len() <= 2 * PIECE_BYTES);
-        give(&mut receive, &vec![0; PIECE_BYTES]);
+        assert!(receive.spare().len() <= 2 * CHUNK_BYTES);
+        give(&mut receive, &vec![0; CHUNK_BYTES]);
         assert_eq!(receive.next_frame().unwrap(), None);
-        assert!(receive.room().len() <= (GROWTH + 1) * PIECE_BYTES);
+        assert!(receive.spare().len() <= (GROWTH + 1) * CHUNK_BYTES);
     }
 
     #[test]
     fn a_frame_over_the_limit_ends_the_connection() {
-        let mut receive = Receive::default();
+        let mut receive = ReceiveBuffer::default();
         give(&mut receive, &[0xff; 16]);
         assert!(receive.next_frame().is_err());
     }

@@ -44,7 +44,7 @@ impl Ahead {
     ) {
         let FetchPart { offset: from, bytes_max, .. } = part;
         let is_on_disk = matches!(partition.read_tail(from, 1, &mut Vec::new()), Ok(TailRead::OnDisk));
-        if is_on_disk && !self.has(&part) && self.make_room(shard, bytes_max) {
+        if is_on_disk && !self.has(&part) && self.make_space(shard, bytes_max) {
             let (reader, partition) = (shard.clone(), partition.clone());
             let reading =
                 shard.backend().spawn(async move { reader.read(&partition, from, bytes_max).await });
@@ -55,7 +55,7 @@ impl Ahead {
     /// Keeps what was read of a part, and perhaps may not leave yet.
     pub(super) fn keep<B: IoBackend>(&self, shard: &Rc<Shard<B>>, part: FetchPart, records: &[Bytes]) {
         let bytes = records.iter().map(Bytes::len).sum();
-        if !self.has(&part) && self.make_room(shard, bytes) {
+        if !self.has(&part) && self.make_space(shard, bytes) {
             self.put(shard, part, bytes, Box::pin(ready(Ok(records.to_vec()))));
         }
     }
@@ -67,17 +67,17 @@ impl Ahead {
             .any(|piece| (piece.raft_group, piece.from) == (part.raft_group, part.offset))
     }
 
-    fn make_room<B: IoBackend>(&self, shard: &Shard<B>, bytes: usize) -> bool {
+    fn make_space<B: IoBackend>(&self, shard: &Shard<B>, bytes: usize) -> bool {
         let mut pieces = self.pieces.borrow_mut();
-        let has_room = |pieces: &[Piece]| {
+        let has_space = |pieces: &[Piece]| {
             pieces.iter().map(|piece| piece.bytes).sum::<usize>() + bytes
                 <= shard.limits().read_ahead_bytes_max
         };
-        if !has_room(&pieces) {
+        if !has_space(&pieces) {
             let now = shard.backend().now();
             pieces.retain(|piece| now.since(piece.since) < KEPT);
         }
-        has_room(&pieces)
+        has_space(&pieces)
     }
 
     fn put<B: IoBackend>(&self, shard: &Shard<B>, part: FetchPart, bytes: usize, reading: Reading) {

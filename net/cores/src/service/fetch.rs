@@ -193,14 +193,16 @@ impl<B: IoBackend> ShardService<B> {
         let bytes_max = usual.min(found.request.bytes_max.saturating_sub(found.bytes));
         let is_first = found.bytes == 0;
         // What leaves for sure.
-        let room = match (is_first, found.request.is_shared) {
+        let capacity = match (is_first, found.request.is_shared) {
             (true, false) => usize::MAX,
             (true, true) => found.request.bytes_max,
             (false, _) => bytes_max,
         };
         let mut records = match bytes_max == 0 && !is_first {
             true => partition.check_readable(part.offset).map(|()| Vec::new())?,
-            false => self.read(&partition, FetchPart { bytes_max, ..part }, usual, is_first, room).await?,
+            false => {
+                self.read(&partition, FetchPart { bytes_max, ..part }, usual, is_first, capacity).await?
+            }
         };
         if !is_first && bytes_of(&records) > bytes_max {
             records.clear();
@@ -225,7 +227,7 @@ impl<B: IoBackend> ShardService<B> {
         part: FetchPart,
         usual: usize,
         is_first: bool,
-        room: usize,
+        capacity: usize,
     ) -> Result<Vec<Bytes>> {
         let mut records = Vec::new();
         if partition.read_tail(part.offset, part.bytes_max, &mut records)? != TailRead::OnDisk {
@@ -240,7 +242,7 @@ impl<B: IoBackend> ShardService<B> {
             Some(reading) => reading.await?,
             None => self.shard.read(partition, part.offset, part.bytes_max).await?,
         };
-        if bytes_of(&records) > room {
+        if bytes_of(&records) > capacity {
             self.ahead.keep(&self.shard, part, &records);
         }
         if let Some(offset) = end_of(&records) {

@@ -97,14 +97,15 @@ fn fit_caches(config: &mut Config, facts: &Facts, shards: u64) {
 /// Segments get half of the descriptors at most, unless connections leave more.
 fn fit_descriptors(config: &mut Config, facts: &Facts, shards: u64) {
     let (_, all) = facts.descriptors;
-    let room = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
+    let available = all.saturating_sub(DESCRIPTORS_OF_NODE + DESCRIPTORS_OF_SHARD * shards);
     let lowered = |most: usize, part: u64| most.min(part.max(DESCRIPTORS_PART_MIN) as usize);
     if !config.is_set("limits.open_segments_max") {
-        let part = (room / 2).max(room.saturating_sub(config.limits.connections_max as u64)) / shards;
+        let part =
+            (available / 2).max(available.saturating_sub(config.limits.connections_max as u64)) / shards;
         config.limits.open_segments_max = lowered(config.limits.open_segments_max, part);
     }
     if !config.is_set("limits.connections_max") {
-        let part = room.saturating_sub((config.limits.open_segments_max as u64).saturating_mul(shards));
+        let part = available.saturating_sub((config.limits.open_segments_max as u64).saturating_mul(shards));
         config.limits.connections_max = lowered(config.limits.connections_max, part);
     }
 }

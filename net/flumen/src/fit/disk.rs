@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::print::units::{bytes, counted};
 use flumen_model::node::limits::{
     BLOCK_BYTES, DISK_REFUSE_PART, DISK_RESERVE_PART, DISK_WARN_PART, JOURNAL_BYTES_MIN, JOURNAL_FILES,
-    JOURNALS_DISK_PART, JOURNALS_UNSAID_BYTES_MAX, RECORDS_ROOM_BYTES_MIN,
+    JOURNALS_DISK_PART, JOURNALS_UNSAID_BYTES_MAX, RECORDS_SPACE_BYTES_MIN,
 };
 use flumen_model::{Code, Error, Result};
 use flumen_tuning::Space;
@@ -54,10 +54,10 @@ const JOURNAL_BYTES_STEP: u64 = (JOURNAL_FILES as u64) << 20;
 
 /// The marks beside the journals. Powers of two, since some filesystems change their size a little all the time, and the
 /// reserve is made anew when its size changes.
-fn fit_marks(config: &mut Config, room: u64) {
+fn fit_marks(config: &mut Config, available: u64) {
     let lowered = |key, most: u64, part: u64| match config.is_set(key) {
         true => most,
-        false => most.min(1 << (room / part).max(1).ilog2()),
+        false => most.min(1 << (available / part).max(1).ilog2()),
     };
     let limits = &config.limits;
     let refuse = lowered("limits.disk_refuse_bytes", limits.disk_refuse_bytes, DISK_REFUSE_PART);
@@ -83,7 +83,7 @@ impl Needs<'_> {
     fn all(&self) -> u64 {
         let limits = &self.config.limits;
         let parts =
-            [self.journals, limits.disk_refuse_bytes, limits.disk_reserve_bytes, RECORDS_ROOM_BYTES_MIN];
+            [self.journals, limits.disk_refuse_bytes, limits.disk_reserve_bytes, RECORDS_SPACE_BYTES_MIN];
         parts.into_iter().fold(0, u64::saturating_add)
     }
 
@@ -110,7 +110,7 @@ impl Needs<'_> {
             counted(self.shards, "shard"),
             bytes(limits.disk_refuse_bytes),
             bytes(limits.disk_reserve_bytes),
-            bytes(RECORDS_ROOM_BYTES_MIN),
+            bytes(RECORDS_SPACE_BYTES_MIN),
         )
     }
 }

@@ -172,14 +172,14 @@ impl<B: IoBackend> Connection<B> {
             Some(cursor) => (Some(cursor.topic_name), cursor.partition_index.max(0) as usize),
             None => (None, 0),
         };
-        let mut room = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
+        let mut remaining = request.response_partition_limit.clamp(1, PAGE_PARTITIONS_MAX) as usize;
         let mut response = DescribeTopicPartitionsResponse::default();
         for name in names.into_iter().filter(|name| from_topic.as_ref().is_none_or(|from| name >= from)) {
             if from_topic.as_ref() != Some(&name) {
                 from = 0;
             }
             // Unknown topics have no partitions, and fill a page too.
-            if room == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
+            if remaining == 0 || response.topics.len() >= PAGE_PARTITIONS_MAX as usize {
                 response.next_cursor = Some(Cursor::default().with_topic_name(name));
                 break;
             }
@@ -188,8 +188,8 @@ impl<B: IoBackend> Connection<B> {
                 Err(code) => page.error_code = code,
                 Ok(topic) => {
                     page = page.with_topic_id(topic.id.0).with_topic_authorized_operations(TOPIC_OPERATIONS);
-                    page.partitions = page_of(&self.brokers(), &topic, from, room);
-                    room -= page.partitions.len();
+                    page.partitions = page_of(&self.brokers(), &topic, from, remaining);
+                    remaining -= page.partitions.len();
                     let end = from + page.partitions.len();
                     if end < topic.partitions.len() {
                         let cursor = Cursor::default().with_topic_name(name).with_partition_index(end as i32);
@@ -243,9 +243,9 @@ fn page_of(
     brokers: &Brokers<'_>,
     topic: &Topic,
     from: usize,
-    room: usize,
+    remaining: usize,
 ) -> Vec<DescribeTopicPartitionsResponsePartition> {
-    let described = topic.partitions.iter().skip(from).take(room).map(|partition| {
+    let described = topic.partitions.iter().skip(from).take(remaining).map(|partition| {
         let placed = brokers.listed(topic, partition);
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(placed.error)

@@ -58,7 +58,7 @@ impl<B: IoBackend> Connection<B> {
         let backend = self.server.backend();
         let mut session = self.share_sessions.borrow_mut().enter(&request, is_fetch, || backend.entropy())?;
         let bytes = self.share_sessions.borrow().bytes() + session.bytes();
-        if !self.share_room.borrow_mut().resize(bytes) {
+        if !self.share_session_memory.borrow_mut().resize(bytes) {
             self.end_share_session(session).await;
             backend.sleep(wait_of(&request)).await;
             return Err(codes::SHARE_SESSION_LIMIT_REACHED);

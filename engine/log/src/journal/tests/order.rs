@@ -116,7 +116,8 @@ fn a_file_without_a_header_was_the_newest_when_its_first_write_claims_to_follow(
 #[test]
 fn a_file_that_is_gone_may_have_been_the_newest_when_the_newest_left_is_full() {
     let spec = small();
-    let newest = |room: u64| Some(FileSpan { seq: 2, first: first(2), end: Lsn(first(3).0 - room) });
+    let newest =
+        |free_bytes: u64| Some(FileSpan { seq: 2, first: first(2), end: Lsn(first(3).0 - free_bytes) });
     let full = spec.append_cost_max() - BLOCK_BYTES as u64;
     let gone = gone_newest(&[3, 4], newest(full), &spec).expect("the next append did not fit");
     assert_eq!((gone.name, gone.slot, gone.sealed), (3, None, true));

@@ -1,7 +1,7 @@
 //! A machine without descriptors: who must write waits, who reads is told to ask again, and nothing is taken for damage.
 
 use super::support::{DIR, Found, SEED, batches, budget, empty, read_all, roll, run, spec, spec_at};
-use crate::segment::files::Fault;
+use crate::segment::files::ReadFault;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, delete_all};
 use flumen_io::IoBackend;
 use flumen_io::mem::{Chance, DiskOp, Faults, MemBackend, MemWorld};
@@ -28,7 +28,7 @@ async fn flush_all(backend: &MemBackend, segments: &Rc<Segments<MemBackend>>) {
 
 #[test]
 fn a_file_of_another_user_is_no_damage() {
-    let read = |kind| Error::from(Fault::read(Path::new("/t/file"), 0, &io::Error::from(kind)));
+    let read = |kind| Error::from(ReadFault::read(Path::new("/t/file"), 0, &io::Error::from(kind)));
     let denied = read(io::ErrorKind::PermissionDenied);
     assert_eq!(denied.code, Code::ReadFailed);
     assert!(denied.message.contains("chown"), "{denied}");

@@ -3,7 +3,7 @@
 
 use crate::segment::budget::ReadBudget;
 use crate::segment::cut::{Cutter, Malformed, Verdict};
-use crate::segment::files::{Checked, Fault, FileKind};
+use crate::segment::files::{Checked, FileKind, ReadFault};
 use crate::segment::patch::Patch;
 use crate::segment::pieces::Pieces;
 use crate::segment::sealed::SealedSegment;
@@ -94,7 +94,7 @@ impl<B: IoBackend> Segments<B> {
         };
         while let Some(piece) = pieces.next().await? {
             cutter.feed(piece, &mut judge).map_err(|Malformed { position, what }| {
-                Fault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
+                ReadFault::new(&self.path(view.base_offset(), FileKind::Log), position, what)
             })?;
         }
         Ok(times)

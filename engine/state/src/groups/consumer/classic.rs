@@ -52,7 +52,7 @@ impl ConsumerGroup {
             None => {}
         }
         if !self.members.contains_key(&id) {
-            self.check_room(turn)?;
+            self.check_capacity(turn)?;
             self.add(turn, &id, request.instance.as_deref(), request.session_timeout_ms);
         }
         let member = self.members.get_mut(&id).expect("it is there by now");

@@ -117,7 +117,7 @@ fn a_file_that_is_gone_under_its_references_keeps_no_node_from_starting() {
 /// A log whose first two segments have expired, and are spares.
 async fn with_spares(backend: &MemBackend) -> Rig {
     let rig = Rig::warm(backend, birth()).await;
-    rig.shard.watch_space().await.expect("it is seen");
+    rig.shard.check_disk_space().await.expect("it is seen");
     rig.produce(1, 2..2 * PER_SEGMENT + 2).await;
     rig.log.move_log_start(Offset(2 * PER_SEGMENT));
     rig.shard.trim(&rig.log, Offset(2 * PER_SEGMENT)).await.expect("deletes");
@@ -140,7 +140,7 @@ fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back(
         });
         life(&world, 5, |backend| async move {
             let rig = Rig::again(&backend).await;
-            rig.shard.watch_space().await.expect("it is seen");
+            rig.shard.check_disk_space().await.expect("it is seen");
             rig.segments().trim(&backend, rig.log.log_start()).await.expect("deletes");
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(spares(&backend.world()), 0, "none is used after a restart");
@@ -156,7 +156,7 @@ fn spares_go_when_nobody_takes_them_and_at_once_when_space_is_short() {
             let rig = with_spares(&backend).await;
             backend.world().set_free_space(free);
             backend.sleep(Duration::from_secs(seconds)).await;
-            rig.shard.watch_space().await.expect("it is seen");
+            rig.shard.check_disk_space().await.expect("it is seen");
             backend.sleep(Duration::from_secs(1)).await;
             assert_eq!(spares(&backend.world()), 0, "after {seconds} s");
         });
