@@ -156,7 +156,7 @@ impl<B: IoBackend> BackupShard<B> {
         let mut here: Vec<_> = view.partitions_of(NodeId::FIRST, self.id).collect();
         here.sort_unstable_by_key(|(_, placed, _)| placed.raft_group);
         for (topic, placed, _) in here {
-            self.make(placed.raft_group, (topic.id, placed.number), placed.born.lowest).await;
+            self.make(placed.raft_group, (topic.id, placed.number), placed.initial_replicas.lowest).await;
         }
         Ok(())
     }
@@ -173,7 +173,7 @@ impl<B: IoBackend> BackupShard<B> {
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata were followed");
         check_history(&log.state(), &image)?;
-        self.log.follow_image(&log, &image, log.high_watermark());
+        self.log.follow_snapshot(&log, &image, log.high_watermark());
         let mut unkept_bytes = 0;
         while log.high_watermark() < image.next_offset {
             let from = log.high_watermark();
@@ -188,7 +188,7 @@ impl<B: IoBackend> BackupShard<B> {
                         RaftGroupState::decode(original.image(raft_group).await?, raft_group)?.log_start;
                     image.log_start =
                         Some(start.min(image.next_offset)).filter(|start| *start > from).ok_or(error)?;
-                    self.log.follow_image(&log, &image, from);
+                    self.log.follow_snapshot(&log, &image, from);
                 }
                 Err(error) => return Err(error),
             }
@@ -225,7 +225,7 @@ impl<B: IoBackend> BackupShard<B> {
 
     /// The machine comes last: it speaks of all records of its image.
     async fn finish(&self, log: &Rc<RaftGroupLog<B>>, image: &RaftGroupState) -> Result<()> {
-        self.log.follow_image(log, image, image.next_offset);
+        self.log.follow_snapshot(log, image, image.next_offset);
         self.machines.0.borrow_mut().insert(log.raft_group(), image.machine.clone());
         self.checkpoint(log).await
     }
@@ -272,7 +272,7 @@ mod tests {
     fn state(term: u32, offsets: std::ops::Range<u64>) -> RaftGroupState {
         let start = Point { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
         let (log_start, next_offset) = (Offset(offsets.start), Offset(offsets.end));
-        let empty = RaftGroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
+        let empty = RaftGroupState::initial(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
         RaftGroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }
     }
 

@@ -199,7 +199,7 @@ impl<B: IoBackend> Control<B> {
     /// Whether there is something to tell the shards. Metadata that are older than what they had before the last start would look
     /// as if groups were gone.
     fn is_told(&self) -> bool {
-        self.metadata.has_caught_up() && self.metadata.with(|metadata| metadata.view().birth().is_some())
+        self.metadata.has_caught_up() && self.metadata.with(|metadata| metadata.view().identity().is_some())
     }
 
     /// Tells every shard the newest metadata. Cheap: a view is one pointer.
@@ -420,7 +420,7 @@ impl<B: IoBackend> Shard<B> {
                 news = newer;
             }
             let version = news.view.version();
-            if let Err(error) = self.follow(news.view).await {
+            if let Err(error) = self.apply_metadata(news.view).await {
                 tracing::warn!(%error, version, "the shard does not follow the metadata");
                 if error.code == Code::Corrupt {
                     report(Report::Refused(error));

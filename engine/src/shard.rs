@@ -2,12 +2,12 @@
 //! the journal, durable Readys come back as commits and acks. It never waits on the way from a batch to its ack.
 
 mod acquire;
+mod apply_metadata;
 mod backfill;
 mod boot;
 mod clock;
 mod disk_health;
 mod epoch;
-mod follow;
 mod future_timestamps;
 mod hand_over;
 mod housekeeping;

@@ -119,8 +119,8 @@ pub struct Driver {
 impl Driver {
     /// The first state of the first members of a group; see [`Restored::birth`]. A replica that joins later
     /// begins with [`Restored::joining`].
-    pub fn birth(point: Point) -> Restored {
-        Restored::birth(point)
+    pub fn bootstrap(point: Point) -> Restored {
+        Restored::bootstrap(point)
     }
 
     /// A replica as it was found on disk, or as it begins.

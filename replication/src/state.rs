@@ -83,7 +83,7 @@ impl Restored {
     ///
     /// # Panics
     /// A log from zero, or one without voters, panics later when a replica joins: so it panics here.
-    pub fn birth(point: Point) -> Restored {
+    pub fn bootstrap(point: Point) -> Restored {
         assert!(
             point.index >= Index(1) && point.term >= Term(1),
             "a group is born behind a point, not at zero"
@@ -165,8 +165,8 @@ impl Restored {
             }
             before = Some(at);
         }
-        let newborn = self.start == Point::default() && self.last.0 == Index(0);
-        if self.start.conf.voters.is_empty() && !newborn {
+        let fresh = self.start == Point::default() && self.last.0 == Index(0);
+        if self.start.conf.voters.is_empty() && !fresh {
             return Err(RestoredError::Conf(self.start.index, ConfError::Rule("a log without voters")));
         }
         Ok(())

@@ -47,7 +47,7 @@ fn an_idle_sole_voter_costs_less_than_5_kib_and_a_write_allocates_nothing_per_en
     let before = BYTES.load(Ordering::Relaxed);
     let conf = Conf::of_voters([ReplicaId(1)]);
     let start = Point { index: Index(1), term: Term(1), conf };
-    let mut driver = Box::new(Driver::new(Config::new(ReplicaId(1), 7), Driver::birth(start)));
+    let mut driver = Box::new(Driver::new(Config::new(ReplicaId(1), 7), Driver::bootstrap(start)));
     driver.campaign(0);
     let payload = Bytes::from_static(&[7; 300]);
     write(&mut driver, &payload, 1);

@@ -7,7 +7,7 @@ mod node;
 mod recovery;
 
 pub(crate) use log::on_core;
-pub(crate) use machines::{TOPIC_BITS, alone, born, cluster, members};
+pub(crate) use machines::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
 pub use recovery::{EDIT_BYTES, files as recovery_files};
 
 use crate::mend;

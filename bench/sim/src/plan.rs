@@ -71,7 +71,7 @@ pub struct Plan {
     /// Shards of the node.
     pub shards: u16,
     /// Runs of the machine; the last one is without faults.
-    pub lives: u64,
+    pub incarnations: u64,
     /// Steps of all clients together, over all lives.
     pub steps: u64,
     /// Who takes part.
@@ -93,7 +93,7 @@ impl Plan {
         let (cores, shards) = [(1, 1), (2, 2), (1, 2), (2, 2), (1, 1), (2, 3)][chance.below(6) as usize];
         let torn = scenario.name == "torn";
         // Every life begins a file of its journals: with many of them the ring goes round, whatever is written.
-        let lives = match chance.below(2) {
+        let incarnations = match chance.below(2) {
             0 => chance.between(9, 20),
             _ if torn => chance.between(6, 10),
             _ => chance.between(3, 7),
@@ -103,7 +103,7 @@ impl Plan {
             scenario: scenario.name,
             cores,
             shards,
-            lives,
+            incarnations,
             steps,
             clients: CLIENTS.to_vec(),
             faults: scenario.faults.iter().copied().collect(),
@@ -174,7 +174,7 @@ impl fmt::Display for Plan {
             self.scenario,
             self.cores,
             self.shards,
-            self.lives,
+            self.incarnations,
             self.steps,
             self.clients.len(),
             if faults.is_empty() { "none".to_string() } else { faults.join(" ") }

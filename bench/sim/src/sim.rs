@@ -55,7 +55,7 @@ impl Shared {
     }
 
     /// A life begins, with so many steps.
-    pub fn begin_life(&self, steps: u64, killed_during_request: bool) {
+    pub fn begin_incarnation(&self, steps: u64, killed_during_request: bool) {
         let mut sim = self.lock();
         (sim.killed_during_request, sim.doomed) = (killed_during_request, false);
         sim.steps_left = steps;
@@ -79,7 +79,7 @@ impl Shared {
     }
 
     /// Ends the life: the node is going.
-    pub fn end_life(&self) {
+    pub fn end_incarnation(&self) {
         self.lock().over = true;
     }
 

@@ -304,7 +304,7 @@ fn a_new_topic_with_an_old_group_is_found() {
     assert_eq!(history.found(), Some(Promise::DeletedComesBack));
 }
 
-fn second_life(history: &mut History) -> TopicKey {
+fn recreate_topic(history: &mut History) -> TopicKey {
     history.oracle.topics.deleted(history.key.topic, 50);
     let topic = history.oracle.topics.requested("t", wish(), 60);
     history.oracle.listed(&[listed("t", 17)], false, 70);
@@ -316,12 +316,12 @@ fn second_life(history: &mut History) -> TopicKey {
 fn old_data_under_a_new_topic_of_the_same_name_is_found_by_fetch_and_by_push() {
     let mut history = History::of(wish());
     let id = history.acked(0);
-    let topic = second_life(&mut history);
+    let topic = recreate_topic(&mut history);
     history.oracle.fetched(PartKey { topic, number: 0 }, 0, 1, &reading(0, &[id]), 80);
     assert_eq!(history.found(), Some(Promise::OldDataShows));
     let mut history = History::of(wish());
     let id = history.acked(0);
-    second_life(&mut history);
+    recreate_topic(&mut history);
     let reader = history.oracle.reader_begins(None, 75);
     history.oracle.delivered(reader, ("t", 0), 0, Some(id), 80);
     assert_eq!(history.found(), Some(Promise::OldDataShows));

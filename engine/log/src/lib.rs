@@ -20,4 +20,6 @@ pub mod ways;
 pub use raft_group_log::RaftGroupLog;
 pub use raft_group_state::{CorruptRange, RaftGroupState};
 pub use recovery::{Recovered, RecoveredRaftGroup};
-pub use shard_log::{Backfill, Image, LogEvents, LogStats, Pieces, RollLimits, ShardLog, ShardLogSpec};
+pub use shard_log::{
+    Backfill, LogEvents, LogStats, Pieces, RollLimits, ShardLog, ShardLogSpec, SnapshotState,
+};

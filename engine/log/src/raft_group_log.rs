@@ -31,7 +31,7 @@ pub struct RaftGroupLog<B: IoBackend> {
     /// About what its last checkpoint since the start took of the journal.
     pub(crate) checkpoint_bytes: Cell<usize>,
     removed: Cell<bool>,
-    life: Cell<u32>,
+    incarnation: Cell<u32>,
     /// Entries without records that recovery has applied.
     replayed: RefCell<Vec<Entry>>,
 }
@@ -55,7 +55,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
             flush_queued: Cell::new(false),
             checkpoint_bytes: Cell::new(0),
             removed: Cell::new(false),
-            life: Cell::new(0),
+            incarnation: Cell::new(0),
             replayed: RefCell::default(),
         }
     }
@@ -198,24 +198,24 @@ impl<B: IoBackend> RaftGroupLog<B> {
     }
 
     /// The log begins anew with this state. Stored records stay as they are.
-    pub(crate) fn begin_anew(&self, state: RaftGroupState) {
+    pub(crate) fn reset_to(&self, state: RaftGroupState) {
         if let Some(segments) = &self.segments {
             segments.set_missing(&state.holes);
             segments.replace_from(self.state().start.index.0 + 1);
         }
         *self.state.borrow_mut() = state;
         self.forget_machine();
-        self.next_life();
+        self.next_incarnation();
     }
 
     /// What the journal has of the group is void: a checkpoint that was begun before must not be ended.
-    pub(crate) fn next_life(&self) {
-        self.life.set(self.life.get() + 1);
+    pub(crate) fn next_incarnation(&self) {
+        self.incarnation.set(self.incarnation.get() + 1);
     }
 
     /// How often the log began anew: a checkpoint of an earlier life must not be written any more.
-    pub(crate) fn life(&self) -> u32 {
-        self.life.get()
+    pub(crate) fn incarnation(&self) -> u32 {
+        self.incarnation.get()
     }
 
     pub(crate) fn set_state(&self, state: RaftGroupState) {

@@ -7,7 +7,7 @@ use flumen_replication::{Index, ReplicaId, Term};
 
 fn log() -> RaftGroupLog<MemBackend> {
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
-    let state = RaftGroupState::birth(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
+    let state = RaftGroupState::initial(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
     RaftGroupLog::new(RaftGroupId::FIRST_DATA, state, None)
 }
 

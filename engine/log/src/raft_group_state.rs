@@ -49,7 +49,7 @@ pub struct RaftGroupState {
 
 impl RaftGroupState {
     /// A group at its birth point, before any entry.
-    pub fn birth(
+    pub fn initial(
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 fn state() -> RaftGroupState {
     let start = Point { index: Index(7), term: Term(3), conf: Conf::of_voters([ReplicaId(17)]) };
-    let mut state = RaftGroupState::birth(
+    let mut state = RaftGroupState::initial(
         TopicId(uuid::Uuid::from_u128(0x0102)),
         PartitionNumber(5),
         ReplicaId(17),

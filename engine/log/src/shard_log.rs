@@ -37,7 +37,7 @@ pub use backfill::Backfill;
 use bypass::Bypass;
 pub(crate) use checkpointer::join_parts;
 pub use flumen_model::Pieces;
-pub use install::Image;
+pub use install::SnapshotState;
 use space::DiskSpace;
 
 /// Where a shard lies and how large it may grow.
@@ -262,17 +262,17 @@ impl<B: IoBackend> ShardLog<B> {
             raft_group,
             topic,
             partition,
-            RaftGroupState::birth(topic, partition, replica, start),
+            RaftGroupState::initial(topic, partition, replica, start),
         );
-        self.append_birth(&log);
+        self.append_initial_checkpoint(&log);
         log
     }
 
     /// A birth is a checkpoint of an empty group: it names the topic, so that `check` needs no metadata. To a cluster's
     /// member the group may come back as another replica.
-    fn append_birth(&self, log: &RaftGroupLog<B>) {
+    fn append_initial_checkpoint(&self, log: &RaftGroupLog<B>) {
         if self.is_member.get() {
-            self.append_anew(log.raft_group(), &log.state(), Vec::new(), None);
+            self.append_reset(log.raft_group(), &log.state(), Vec::new(), None);
         } else {
             self.append_state(log.raft_group(), &log.state());
         }
@@ -291,13 +291,13 @@ impl<B: IoBackend> ShardLog<B> {
     ) -> Rc<RaftGroupLog<B>> {
         start.index = start.index.max(lost.index_max);
         start.term = start.term.max(lost.term_max);
-        let mut state = RaftGroupState::birth(topic, partition, replica, start);
+        let mut state = RaftGroupState::initial(topic, partition, replica, start);
         state.corrupt_range = Some(CorruptRange { from: Offset(0), to: lost.end });
         let log = self.register_raft_group(raft_group, topic, partition, state);
         if !raft_group.is_state() && log.state().start.conf.is_sole_voter(replica) {
             log.note_lost_tail();
         }
-        self.append_birth(&log);
+        self.append_initial_checkpoint(&log);
         log
     }
 

@@ -1,7 +1,7 @@
 //! From a directory to a shard that leads its groups: format what is new, recover what is there, campaign.
 
+use super::apply_metadata::initial_point;
 use super::disk_health::DiskHealth;
-use super::follow::birth_point;
 use super::install::CatchUpState;
 use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
@@ -247,7 +247,7 @@ impl<B: IoBackend> Shard<B> {
         let replica = raft_group.log.state().replica;
         let entries =
             raft_group.restored.as_ref().map(|restored| restored.entries.clone()).unwrap_or_default();
-        let driver = raft_group.restored.map(|restored| self.drive(id, replica, restored));
+        let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
         let partition = Partition::new(raft_group.log, driver, machine, Rc::new(TopicSettings::default()));
         partition.note_entries(&entries);
         self.partitions.borrow_mut().insert(id, Rc::new(partition));
@@ -262,12 +262,12 @@ impl<B: IoBackend> Shard<B> {
     ) -> Control<B> {
         let point = match members {
             [] => Point::default(),
-            _ => birth_point(members.iter().map(|node| state_replica(*node, None)), 0),
+            _ => initial_point(members.iter().map(|node| state_replica(*node, None)), 0),
         };
         let mut parts = |id: RaftGroupId| match found.remove(&id) {
             Some(raft_group) => {
                 let replica = raft_group.log.state().replica;
-                let driver = raft_group.restored.map(|restored| self.drive(id, replica, restored));
+                let driver = raft_group.restored.map(|restored| self.new_driver(id, replica, restored));
                 (raft_group.log, driver)
             }
             None if let Some(lost) = self.traces.lost(id, own, true) => {
@@ -276,7 +276,8 @@ impl<B: IoBackend> Shard<B> {
             }
             None => {
                 let number = PartitionNumber(id.0 as u32);
-                let (log, driver) = self.birth(id, TopicId::INTERNAL, number, own, point.clone());
+                let (log, driver) =
+                    self.create_raft_replica(id, TopicId::INTERNAL, number, own, point.clone());
                 (log, Some(driver))
             }
         };

@@ -7,7 +7,7 @@ use crate::raft_replica::{RaftReplica, Sources};
 use bytes::{Bytes, BytesMut};
 use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
-use flumen_log::{Image, LogEvents, RaftGroupLog, RaftGroupState};
+use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, SnapshotState};
 use flumen_model::node::limits::WRITE_GROUP_BYTES_MAX;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId};
 use flumen_replication::{Candidacy, Message, Ready};
@@ -219,7 +219,8 @@ impl<B: IoBackend> Shard<B> {
         state: RaftGroupState,
     ) -> Result<()> {
         let RaftGroupState { log_start, next_offset, epochs, machine, .. } = state;
-        let (raft_group, image) = (log.raft_group(), Image { log_start, next_offset, epochs, machine });
+        let (raft_group, image) =
+            (log.raft_group(), SnapshotState { log_start, next_offset, epochs, machine });
         while let Err(error) = self.log.install(log, ready.number, &ready.write, image.clone(), &**self).await
         {
             // The driver waits for this one write, and for nothing else.

@@ -2,7 +2,7 @@
 //! following the metadata, so that no birth comes between; and it never takes a replica that is newer than the order.
 
 use super::Shard;
-use super::follow::Birth;
+use super::apply_metadata::NewReplica;
 use crate::metadata::{Command, MetadataView, Reshape};
 use crate::partition::Partition;
 use flumen_io::IoBackend;
@@ -81,7 +81,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Removes the replicas whose places new ones take, and their files: a crash may have left those alone.
-    pub(super) async fn make_way(self: &Rc<Self>, births: &[Birth]) -> Result<()> {
+    pub(super) async fn make_way(self: &Rc<Self>, births: &[NewReplica]) -> Result<()> {
         let joining = births.iter().filter(|birth| birth.joins());
         self.remove_all(
             &joining.map(|birth| (birth.raft_group, birth.topic, birth.number)).collect::<Vec<_>>(),
@@ -100,7 +100,7 @@ impl<B: IoBackend> Shard<B> {
                 None => tracing::info!(group = raft_group.0, "a replica that has moved away is deleted"),
             }
             old.has_left.set(true);
-            self.let_go(
+            self.remove_partition(
                 &old,
                 &Error::new(Code::NotLeader, "the replica has left this shard: refresh the metadata"),
             );

@@ -30,10 +30,10 @@ pub use node::{Address, Addresses, Announcement, Member, Node, NodeState, Side};
 pub use reshape::{Assignment, Join, Reshape};
 pub use state_replica::{node_of_state_replica, state_replica};
 pub use topic::{
-    FirstReplicas, Move, Partition, PartitionRef, Place, Places, Replica, Replicas, Tombstone, Topic,
+    InitialReplicas, Move, Partition, PartitionRef, Place, Places, Replica, Replicas, Tombstone, Topic,
     Unpurged,
 };
-pub use view::{Birth, MetadataView};
+pub use view::{ClusterIdentity, MetadataView};
 
 use flumen_model::{NodeId, ProducerId, RaftGroupId, Result, ShardId};
 use placement::Loads;
@@ -50,7 +50,7 @@ pub const FEATURE_REASSIGNMENTS: u64 = 128;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The metadata are born.
-    Born,
+    Initialized,
     /// The topic as it is now: created, altered or with more partitions.
     Topic(Arc<Topic>),
     /// The topic is deleted.

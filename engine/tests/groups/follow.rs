@@ -106,7 +106,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
     let (view, topics) = (metadata.0.view(), [gone.clone(), kept.clone()]);
     run(MemMachine::new(world.clone(), 1), |backend| async move {
         let shard = open(&backend).await;
-        shard.follow(view).await.unwrap();
+        shard.apply_metadata(view).await.unwrap();
         fill(&backend, &shard, &topics[0]).await;
         fill(&backend, &shard, &topics[1]).await;
         backend.sleep(Duration::from_secs(1)).await;
@@ -122,7 +122,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
     assert_eq!(other.partitions[0].raft_group, raft_group);
     run(MemMachine::new(world.clone(), 2), move |backend| async move {
         let shard = open(&backend).await;
-        shard.follow(view).await.unwrap();
+        shard.apply_metadata(view).await.unwrap();
         shard.clean_up().await;
         let defaults = Retention::of(&TopicSettings::default());
         shard.set_retention_policy(RetentionPolicy {
@@ -131,7 +131,7 @@ fn what_the_clusters_metadata_do_not_know_stays_and_what_they_had_deleted_goes()
             ..Default::default()
         });
         shard.retain_once().await;
-        shard.follow(older.0.view()).await.unwrap();
+        shard.apply_metadata(older.0.view()).await.unwrap();
         backend.sleep(Duration::from_secs(1)).await;
         let still = shard.partition(raft_group).unwrap();
         assert_eq!((still.topic(), still.log_start(), still.high_watermark()), (topic, Offset(0), Offset(8)));
@@ -146,8 +146,8 @@ fn a_node_that_is_alone_refuses_metadata_that_lack_what_is_there() {
         let older = metadata.0.view();
         let topic = metadata.create("orders");
         let shard = open(&backend).await;
-        shard.follow(metadata.0.view()).await.unwrap();
-        assert_eq!(shard.follow(older).await.unwrap_err().code, Code::Corrupt);
+        shard.apply_metadata(metadata.0.view()).await.unwrap();
+        assert_eq!(shard.apply_metadata(older).await.unwrap_err().code, Code::Corrupt);
         assert!(shard.partition(topic.partitions[0].raft_group).is_ok(), "nothing is let go of");
     });
 }
@@ -160,12 +160,12 @@ fn a_new_partition_is_waited_for_until_it_has_a_leader_or_five_seconds_are_over(
         let shard = open(&backend).await;
         let began = backend.now();
         // The other replicas are nowhere.
-        shard.follow(metadata.0.view()).await.unwrap();
+        shard.apply_metadata(metadata.0.view()).await.unwrap();
         let took = backend.now().since(began);
         assert!((5_000..5_200).contains(&took.as_millis()), "{took:?}");
         assert!(shard.partition(topic.partitions[0].raft_group).is_ok());
         let began = backend.now();
-        shard.follow(metadata.0.view()).await.unwrap();
+        shard.apply_metadata(metadata.0.view()).await.unwrap();
         assert!(backend.now().since(began) < Duration::from_millis(10), "it is not new any more");
     });
 }

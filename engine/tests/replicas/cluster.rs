@@ -40,7 +40,7 @@ impl Cluster {
         for node in 0..NODES {
             cluster.until_there(node).await;
         }
-        cluster.command(|now| Command::Init(birth(now))).await;
+        cluster.command(|now| Command::Init(init_command(now))).await;
         cluster
     }
 
@@ -301,7 +301,7 @@ impl Drop for Cluster {
     }
 }
 
-fn birth(time: UnixMillis) -> Init {
+fn init_command(time: UnixMillis) -> Init {
     let member =
         |number| Member { id: id(number), directory: directory(number), shards: 1, batch_bytes_max: 1 << 20 };
     Init::cluster(directory(0), (0..NODES).map(member).collect(), time)

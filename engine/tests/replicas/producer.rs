@@ -74,7 +74,7 @@ impl Producer {
     /// Sends some records to one node, each in a batch of its own. What is not acked is `None`.
     async fn send(&self, target: usize, records: std::ops::Range<usize>) -> Vec<Option<Option<Offset>>> {
         let Some(shard) = self.wire.shard(target) else { return vec![None] };
-        let (life, answers) = (self.wire.life(target), Rc::new(Answers::default()));
+        let (incarnation, answers) = (self.wire.incarnation(target), Rc::new(Answers::default()));
         let began = self.luck.0.now();
         *answers.results.borrow_mut() = vec![None; records.len()];
         for (slot, number) in records.enumerate() {
@@ -91,7 +91,7 @@ impl Producer {
         while answers.results.borrow().iter().any(Option::is_none) {
             // Either will do.
             let _ = timeout(&self.luck.0, LOOK_EVERY, answers.changed.notified()).await;
-            if self.wire.life(target) != life {
+            if self.wire.incarnation(target) != incarnation {
                 // Nobody is there any more who could answer the rest.
                 break;
             }

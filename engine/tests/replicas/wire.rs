@@ -28,7 +28,7 @@ impl Luck {
 #[derive(Default)]
 struct End {
     shard: RefCell<Option<Rc<Shard<MemBackend>>>>,
-    lives: Cell<u64>,
+    incarnations: Cell<u64>,
     out: Cell<bool>,
     inward: Cell<bool>,
 }
@@ -62,18 +62,18 @@ impl Wire {
         shard.connect_peers(port.clone());
         shard.connect_sources(port);
         *self.ends[node].shard.borrow_mut() = Some(shard.clone());
-        self.ends[node].lives.set(self.ends[node].lives.get() + 1);
+        self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
     }
 
     /// A node is gone.
     pub fn leave(&self, node: usize) {
-        self.ends[node].lives.set(self.ends[node].lives.get() + 1);
+        self.ends[node].incarnations.set(self.ends[node].incarnations.get() + 1);
         drop(self.ends[node].shard.take());
     }
 
     /// Changes whenever a node comes or goes.
-    pub fn life(&self, node: usize) -> u64 {
-        self.ends[node].lives.get()
+    pub fn incarnation(&self, node: usize) -> u64 {
+        self.ends[node].incarnations.get()
     }
 
     /// A node's shard, if it is there.

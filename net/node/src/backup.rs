@@ -66,7 +66,7 @@ pub async fn back_up<B: IoBackend>(
     let committed = Offsets::restore(&offsets.machine)?;
     let metadata = image(original, RaftGroupId::METADATA).await?;
     let machine = Metadata::restore(&metadata.machine)?;
-    let of = machine.view().birth().map(|birth| birth.cluster).unwrap_or_default();
+    let of = machine.view().identity().map(|birth| birth.cluster).unwrap_or_default();
     let superblock = superblock(backend, config, of).await?;
     let alone = machine.alone(superblock.directory_id, superblock.shards);
     let (view, metadata) = (alone.view(), RaftGroupState { machine: alone.snapshot(), ..metadata });

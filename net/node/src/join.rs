@@ -58,7 +58,7 @@ impl Roll {
             address: node.peer_address().cloned(),
         });
         Roll {
-            cluster: view.birth().map(|birth| birth.cluster).unwrap_or_default(),
+            cluster: view.identity().map(|birth| birth.cluster).unwrap_or_default(),
             version: view.version(),
             nodes: nodes.collect(),
         }
@@ -126,7 +126,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         let join = async move { router.call_controller(ChangeMetadata(Box::new(join.into()))).await };
         match who.cluster {
             None => join.await?,
-            Some(cluster) if Some(cluster) != view.birth().map(|birth| birth.cluster) => {}
+            Some(cluster) if Some(cluster) != view.identity().map(|birth| birth.cluster) => {}
             Some(_) if is_out(&view, id) => return Ok(Said::Removed),
             // It cannot announce its address before the controller reaches it. The response must not wait for a controller.
             Some(_) if is_elsewhere && view.has_reassignments() => drop(shard.backend().spawn(join)),

@@ -242,7 +242,7 @@ async fn propose_birth<B: IoBackend>(
         // By itself; it may have been alone before, with topics.
         let Superblock { directory_id, shards, .. } = *superblock;
         let init = Command::Init(Init::fresh(directory_id, directory_id, shards, 0, now));
-        let was_empty = matches!(shard.command(&init).await?, Outcome::Born);
+        let was_empty = matches!(shard.command(&init).await?, Outcome::Initialized);
         // Which releases will join is not known yet, so it starts with the features that release 0.1.0 has too.
         let features = if was_empty { FEATURES_BEFORE_JOURNAL_BYPASS } else { FEATURE_REASSIGNMENTS };
         shard.command(&Command::FinalizeFeatures { features: FEATURE_CLUSTER | features }).await?;

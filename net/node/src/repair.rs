@@ -64,7 +64,7 @@ pub async fn accept<B: IoBackend>(
     let (shard, _) = Shard::open(backend.clone(), config).await?;
     shard.start(|error| tracing::error!(%error, "the repair failed"));
     // A partition whose whole state is lost has its place once the shard knows that it should be there.
-    let accepted = match shard.follow(view).await {
+    let accepted = match shard.apply_metadata(view).await {
         Ok(()) => shard.accept_loss(raft_group).await,
         Err(error) => Err(error),
     };

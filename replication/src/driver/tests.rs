@@ -4,13 +4,13 @@ use super::*;
 use crate::{ConfChange, EntryKind, HardState, Refused, Role};
 use bytes::Bytes;
 
-fn newborn() -> Restored {
+fn fresh() -> Restored {
     let conf = Conf::of_voters([ReplicaId(1)]);
-    Driver::birth(Point { index: Index(1), term: Term(1), conf })
+    Driver::bootstrap(Point { index: Index(1), term: Term(1), conf })
 }
 
 fn leader() -> Driver {
-    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), newborn());
+    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), fresh());
     driver.campaign(0);
     let ready = driver.take_ready().expect("a vote and a first entry");
     driver.persisted(ready.number);
@@ -30,7 +30,7 @@ fn take(driver: &mut Driver) -> Vec<Entry> {
 #[test]
 fn a_log_that_has_lost_what_it_acked_does_not_follow_a_commit_beyond_its_end() {
     let conf = Conf::of_voters([ReplicaId(1), ReplicaId(2)]);
-    let restored = Driver::birth(Point { index: Index(1), term: Term(1), conf });
+    let restored = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
     let mut heartbeat = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 9, ..Default::default() };
     heartbeat.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeat);
@@ -40,7 +40,7 @@ fn a_log_that_has_lost_what_it_acked_does_not_follow_a_commit_beyond_its_end() {
 
 #[test]
 fn a_sole_voter_leads_with_its_first_ready_and_commits_what_is_durable() {
-    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), newborn());
+    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), fresh());
     assert_eq!(driver.propose(EntryKind::Batch, Bytes::new()), Err(Refused::NotLeader { leader: None }));
     driver.campaign(0);
     assert!(driver.is_leader() && driver.is_sole_voter());
@@ -121,7 +121,7 @@ fn what_was_committed_before_a_crash_is_handed_out_again_behind_applied() {
         terms: vec![(Index(1), Term(1)), (Index(2), Term(2))],
         last: (Index(6), Term(2)),
         entries,
-        ..newborn()
+        ..fresh()
     };
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
     driver.campaign(0);
@@ -170,7 +170,7 @@ fn a_change_is_taken_behind_other_entries_and_a_second_one_appends_nothing() {
 
 #[test]
 fn a_leader_without_company_needs_no_ticks() {
-    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), newborn());
+    let mut driver = Driver::new(Config::new(ReplicaId(1), 7), fresh());
     assert!(driver.needs_ticks());
     driver.campaign(0);
     assert!(!driver.needs_ticks());

@@ -32,7 +32,7 @@ fn an_honest_disk_is_accepted() {
     assert_eq!(good().check(), Ok(()));
     assert_eq!(Restored::joining().check(), Ok(()));
     let point = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
-    assert_eq!(Restored::birth(point).check(), Ok(()));
+    assert_eq!(Restored::bootstrap(point).check(), Ok(()));
     assert_eq!(with(|r| r.entries.insert(0, entry(10, 2))), Ok(()), "an applied entry too many");
     assert_eq!(
         with(|r| r.terms = r.terms.split_off(1)),

@@ -18,7 +18,7 @@ fn entry(index: u64, term: u32) -> Entry {
 /// Born behind 5.1, with 6..=12 in the terms 1 1 2 2 4 4 4, and nothing applied.
 fn view() -> View {
     let point = Point { index: Index(5), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) };
-    let mut view = View::new(Restored::birth(point));
+    let mut view = View::new(Restored::bootstrap(point));
     let terms = [1, 1, 2, 2, 4, 4, 4];
     view.append(&terms.iter().zip(6..).map(|(term, index)| entry(index, *term)).collect::<Vec<_>>());
     view

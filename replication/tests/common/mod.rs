@@ -39,7 +39,7 @@ impl Chance {
 }
 
 /// Where every group of the tests is born.
-pub(crate) const BIRTH: (Index, Term) = (Index(5), Term(1));
+pub(crate) const BOOTSTRAP: (Index, Term) = (Index(5), Term(1));
 
 pub(crate) fn id(n: u64) -> ReplicaId {
     ReplicaId(n)
@@ -49,10 +49,10 @@ pub(crate) fn ids(range: impl IntoIterator<Item = u64>) -> Vec<ReplicaId> {
     range.into_iter().map(ReplicaId).collect()
 }
 
-pub(crate) fn birth(voters: impl IntoIterator<Item = u64>) -> Restored {
-    flumen_replication::Driver::birth(Point {
-        index: BIRTH.0,
-        term: BIRTH.1,
+pub(crate) fn bootstrap(voters: impl IntoIterator<Item = u64>) -> Restored {
+    flumen_replication::Driver::bootstrap(Point {
+        index: BOOTSTRAP.0,
+        term: BOOTSTRAP.1,
         conf: Conf::of_voters(ids(voters)),
     })
 }
@@ -126,7 +126,7 @@ impl Ring {
             written: 0,
         };
         for n in 1..=voters {
-            ring.create(id(n), birth(1..=voters));
+            ring.create(id(n), bootstrap(1..=voters));
         }
         ring
     }

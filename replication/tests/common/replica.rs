@@ -103,7 +103,7 @@ impl Replica {
             (Kind::BootedReplaying, commit > applied),
             (Kind::BootedReplayingConf, commit > applied && scene.oracle.has_conf(applied, commit)),
             (Kind::BootedTail, durable.last().0 > commit),
-            (Kind::BootedCut, durable.start.index > super::BIRTH.0),
+            (Kind::BootedCut, durable.start.index > super::BOOTSTRAP.0),
             (Kind::RecordsAbove, durable.confs.last().is_some_and(|(at, _)| *at > applied)),
         ];
         kinds.into_iter().filter(|(_, met)| *met).for_each(|(kind, _)| scene.notes.count(kind));

@@ -1,6 +1,6 @@
 //! Rules 1 to 9: the log, its start, what a disk gives back, and what must be durable first.
 
-use crate::common::{BIRTH, Ring, birth, config, id, ids};
+use crate::common::{BOOTSTRAP, Ring, bootstrap, config, id, ids};
 use bytes::Bytes;
 use flumen_replication::{
     Conf, ConfChange, Driver, Entry, EntryKind, HardState, Index, Leave, Point, Ready, ReplicaId, Restored,
@@ -25,7 +25,7 @@ fn committed(driver: &mut Driver) -> Vec<Entry> {
 
 /// A group of one that leads, with an empty disk queue.
 fn sole_leader() -> Driver {
-    let mut driver = Driver::new(config(id(1)), birth([1]));
+    let mut driver = Driver::new(config(id(1)), bootstrap([1]));
     driver.campaign(0);
     settle_alone(&mut driver);
     assert!(driver.is_leader());
@@ -39,12 +39,12 @@ fn entry(index: u64, term: u32, kind: EntryKind) -> Entry {
 
 /// A replica of `voters` with these entries behind its birth, all of term 1.
 fn with_log(voters: u64, entries: Vec<Entry>, commit: u64) -> Restored {
-    let last = entries.last().map_or(BIRTH, |entry| (entry.index, entry.term));
+    let last = entries.last().map_or(BOOTSTRAP, |entry| (entry.index, entry.term));
     Restored {
         hard_state: HardState { term: last.1, vote: ReplicaId::NONE, commit: Index(commit) },
         entries,
         last,
-        ..birth(1..=voters)
+        ..bootstrap(1..=voters)
     }
 }
 
@@ -70,7 +70,7 @@ fn rule_01_a_change_that_fails_is_a_no_op_and_still_applied() {
     let mut driver = Driver::new(config(id(1)), with_log(3, log, 7));
     let out = committed(&mut driver);
     assert_eq!(out.iter().map(|entry| entry.index.0).collect::<Vec<_>>(), [6, 7]);
-    assert_eq!((driver.conf_index(), driver.conf()), (BIRTH.0, &Conf::of_voters(ids(1..=3))));
+    assert_eq!((driver.conf_index(), driver.conf()), (BOOTSTRAP.0, &Conf::of_voters(ids(1..=3))));
 }
 
 // 2. At boot exactly the configuration in force at `applied`; the rest is replayed.
@@ -141,13 +141,13 @@ fn rule_03_a_cut_with_another_configuration_is_a_bug() {
 #[test]
 #[should_panic(expected = "born behind a point")]
 fn rule_04_a_group_is_never_born_at_zero() {
-    Driver::birth(Point { index: Index(0), term: Term(1), conf: Conf::of_voters(ids([1])) });
+    Driver::bootstrap(Point { index: Index(0), term: Term(1), conf: Conf::of_voters(ids([1])) });
 }
 
 #[test]
 #[should_panic(expected = "born with voters")]
 fn rule_04_a_group_is_never_born_without_voters() {
-    Driver::birth(Point { index: Index(1), term: Term(1), conf: Conf::default() });
+    Driver::bootstrap(Point { index: Index(1), term: Term(1), conf: Conf::default() });
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn rule_04_a_joining_replica_never_campaigns_and_begins_with_a_snapshot() {
             ring.deliver(message);
         }
     }
-    assert_eq!((snapshots, ring.driver(2).start().index), (1, BIRTH.0));
+    assert_eq!((snapshots, ring.driver(2).start().index), (1, BOOTSTRAP.0));
     assert_eq!(ring.driver(2).last_index(), ring.driver(1).last_index());
 }
 

@@ -1,7 +1,7 @@
 //! Commands and snapshots of the state machines, and what a checkpoint keeps.
 
 use super::{Seed, seed};
-use crate::targets::{TOPIC_BITS, alone, born, cluster, members};
+use crate::targets::{TOPIC_BITS, bootstrapped, cluster, members, single_node};
 use bytes::{Bytes, BytesMut};
 use flumen_engine::metadata::{
     Address, Addresses, AlterTopic, Announcement, Assignment, Command, CreateTopic, FEATURE_CLUSTER,
@@ -45,7 +45,7 @@ fn metadata() -> Vec<Seed> {
     };
     let alter = AlterTopic { topic: topic(), set: settings(), unset: vec!["segment.ms".into()] };
     let commands = [
-        ("init", Command::Init(Init { features: 1, ..alone() })),
+        ("init", Command::Init(Init { features: 1, ..single_node() })),
         ("create", Command::CreateTopic(create.clone())),
         ("delete", Command::DeleteTopic { topic: topic() }),
         ("alter", Command::AlterTopic(alter)),
@@ -74,13 +74,13 @@ fn metadata() -> Vec<Seed> {
     let mut encoded = BytesMut::new();
     settings().encode(&mut encoded);
     seeds.push(seed("settings", "two", &encoded));
-    let mut state = born(alone());
+    let mut state = bootstrapped(single_node());
     seeds.push(seed("metadata_snapshot", "unborn", flumen_engine::metadata::Metadata::new().snapshot()));
     for (index, place) in [(3, 1), (4, 2)] {
         state.apply(index, &commands[place].1.encode()).expect("it fits the state");
     }
     seeds.push(seed("metadata_snapshot", "tombstone", state.snapshot()));
-    let mut state = born(cluster());
+    let mut state = bootstrapped(cluster());
     for (index, (_, command)) in (3..).zip(&commands[9..]) {
         state.apply(index, &command.encode()).expect("it fits the state");
     }
@@ -91,7 +91,7 @@ fn metadata() -> Vec<Seed> {
 
 /// A node joins, a partition moves there, and goes on.
 fn reassignments() -> Vec<Seed> {
-    let mut state = born(cluster());
+    let mut state = bootstrapped(cluster());
     state
         .apply(3, &Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS }.encode())
         .expect("it fits the state");
@@ -211,7 +211,7 @@ fn checkpoints() -> Vec<Seed> {
     };
     joint.check().expect("a legal configuration");
     let start = Point { index: Index(7), term: Term(2), conf: voters.clone() };
-    let born = RaftGroupState::birth(topic(), PartitionNumber(1), ReplicaId(17), start);
+    let born = RaftGroupState::initial(topic(), PartitionNumber(1), ReplicaId(17), start);
     let producers = producers();
     let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };
     used.note_epoch(Term(1), Offset(0));

@@ -57,7 +57,7 @@ fn raft_message(message: &Message) -> Vec<u8> {
 /// over.
 fn sample_messages() -> BTreeMap<String, Message> {
     let conf = Conf::of_voters([1, 2].map(ReplicaId));
-    let bootstrap = Driver::birth(Point { index: Index(1), term: Term(1), conf });
+    let bootstrap = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
     let replica = |id, restored| Driver::new(Config::new(ReplicaId(id), 1), restored);
     let mut group = [replica(1, bootstrap.clone()), replica(2, bootstrap), replica(3, Restored::joining())];
     let mut longest_by_kind = BTreeMap::new();

@@ -16,7 +16,7 @@ use uuid::Uuid;
 pub(crate) const TOPIC_BITS: u128 = 7;
 
 /// The birth of a node that is alone.
-pub(crate) fn alone() -> Init {
+pub(crate) fn single_node() -> Init {
     Init::fresh(Uuid::from_u128(1), Uuid::from_u128(2), 2, 0, UnixMillis(1))
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn members() -> Vec<Member> {
 }
 
 /// Metadata that were born, with one topic of three partitions.
-pub(crate) fn born(init: Init) -> Metadata {
+pub(crate) fn bootstrapped(init: Init) -> Metadata {
     let mut state = Metadata::new();
     let create = metadata::CreateTopic {
         name: TopicName::new("orders").expect("a legal name"),
@@ -59,8 +59,8 @@ pub(super) fn metadata_command(data: &[u8]) {
     if let Ok(command) = metadata::Command::decode(data) {
         assert_eq!(command.encode(), data, "a command has one form");
     }
-    for init in [alone(), cluster()] {
-        let mut state = born(init);
+    for init in [single_node(), cluster()] {
+        let mut state = bootstrapped(init);
         let before = state.snapshot();
         if state.apply(3, data).is_err() {
             assert_eq!(
@@ -69,7 +69,7 @@ pub(super) fn metadata_command(data: &[u8]) {
                 "a refused command changes nothing"
             );
         }
-        metadata_comes_back(&state);
+        assert_round_trip(&state);
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn metadata_snapshot(data: &[u8]) {
     }
 }
 
-fn metadata_comes_back(state: &Metadata) {
+fn assert_round_trip(state: &Metadata) {
     let bytes = state.snapshot();
     let again = Metadata::restore(&bytes).expect("what was saved is restored");
     assert_eq!(again.snapshot(), bytes, "and is the same");

@@ -168,7 +168,7 @@ impl Operator {
         }
         self.scene.log(|| format!("there is a topic {name} with {partitions} partitions"));
         self.scene.count("topics made", 1);
-        self.scene.book.oracle.borrow_mut().topics.made(key);
+        self.scene.book.oracle.borrow_mut().topics.created(key);
         self.topics[which] = Some(key);
         if self.scene.plan.with_first_records {
             self.write_records(key).await;

@@ -263,7 +263,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
             match create(scene, &mut guide).await {
                 Ok(()) => {
                     scene.log(|| format!("there is a topic {TOPIC}"));
-                    scene.book.oracle.borrow_mut().topics.made(scene.topic());
+                    scene.book.oracle.borrow_mut().topics.created(scene.topic());
                     return true;
                 }
                 Err(why) => refusal = why,

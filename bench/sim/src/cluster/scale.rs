@@ -124,7 +124,7 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
         shards: 1,
         batch_bytes_max: 1,
     });
-    let birth = [
+    let bootstrap = [
         Command::Init(Init::cluster(id(0), members.collect(), UnixMillis(0))),
         Command::FinalizeFeatures { features: FEATURE_REASSIGNMENTS },
     ];
@@ -142,7 +142,7 @@ fn metadata_bytes(nodes: usize, partitions: usize) -> usize {
         })
     });
     let mut metadata = Metadata::new();
-    for (command, index) in birth.into_iter().chain(creations).zip(1..) {
+    for (command, index) in bootstrap.into_iter().chain(creations).zip(1..) {
         metadata.apply(index, &command.encode()).expect("nothing speaks against it");
     }
     metadata.snapshot().len()

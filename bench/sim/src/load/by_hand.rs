@@ -56,8 +56,8 @@ impl ByHand {
         ByHand { number, kept: Arc::default() }
     }
 
-    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> ByHandAtWork {
-        let chance = Chance::of(shared.lock().plan.seed, (life << 8) + u64::from(self.number));
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> ByHandAtWork {
+        let chance = Chance::of(shared.lock().plan.seed, (incarnation << 8) + u64::from(self.number));
         let rpc = NativeClient::new(backend, "by-hand");
         ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, chance }
     }

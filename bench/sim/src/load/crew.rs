@@ -90,7 +90,7 @@ impl Crew {
         &self,
         backend: &MemBackend,
         shared: &Shared,
-        life: u64,
+        incarnation: u64,
         leave: Leave,
         heals: bool,
     ) -> usize {
@@ -98,7 +98,7 @@ impl Crew {
         let heals = heals && !shared.lock().plan.has_corruption();
         let mut tasks: Vec<Pin<Box<dyn Future<Output = ()>>>> = Vec::new();
         for producer in &self.producers {
-            let mut at_work = producer.start(backend, shared, life);
+            let mut at_work = producer.start(backend, shared, incarnation);
             let left = left.clone();
             tasks.push(Box::pin(async move {
                 at_work.run().await;
@@ -109,7 +109,7 @@ impl Crew {
             }));
         }
         for subscriber in &self.subscribers {
-            let mut at_work = subscriber.start(backend, shared, life);
+            let mut at_work = subscriber.start(backend, shared, incarnation);
             tasks.push(Box::pin(async move {
                 at_work.run().await;
                 if leave == Leave::Settled {
@@ -122,7 +122,7 @@ impl Crew {
             }));
         }
         for producer in &self.kafka_producers {
-            let mut at_work = producer.start(backend, shared, life);
+            let mut at_work = producer.start(backend, shared, incarnation);
             let left = left.clone();
             tasks.push(Box::pin(async move {
                 at_work.run().await;
@@ -132,7 +132,7 @@ impl Crew {
             }));
         }
         for member in &self.members {
-            let mut at_work = member.start(backend, shared, life);
+            let mut at_work = member.start(backend, shared, incarnation);
             tasks.push(Box::pin(async move {
                 at_work.run().await;
                 if heals {
@@ -141,15 +141,15 @@ impl Crew {
             }));
         }
         if self.operator {
-            let mut operator = Operator::new(backend, shared, life);
+            let mut operator = Operator::new(backend, shared, incarnation);
             tasks.push(Box::pin(async move { operator.run().await }));
         }
         if self.fetcher {
-            let mut fetcher = Fetcher::new(backend, shared, life);
+            let mut fetcher = Fetcher::new(backend, shared, incarnation);
             tasks.push(Box::pin(async move { fetcher.run().await }));
         }
         if let Some(by_hand) = &self.by_hand {
-            let mut at_work = by_hand.start(backend, shared, life);
+            let mut at_work = by_hand.start(backend, shared, incarnation);
             tasks.push(Box::pin(async move { at_work.run().await }));
         }
         let tasks: Vec<_> = tasks.into_iter().map(|task| backend.spawn(task)).collect();

@@ -25,8 +25,8 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(crate) fn new(backend: &MemBackend, shared: &Shared, life: u64) -> Fetcher {
-        let chance = Chance::of(shared.lock().plan.seed, (life << 8) + 0xfe);
+    pub(crate) fn new(backend: &MemBackend, shared: &Shared, incarnation: u64) -> Fetcher {
+        let chance = Chance::of(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
         Fetcher {
             backend: backend.clone(),
             shared: shared.clone(),

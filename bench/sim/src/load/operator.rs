@@ -3,7 +3,7 @@
 
 use super::{some_place, verify};
 use crate::chance::Chance;
-use crate::oracle::{Life, Memory, Promise, TopicKey, Wish};
+use crate::oracle::{Memory, Promise, TopicKey, TopicState, Wish};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
@@ -43,8 +43,8 @@ fn is_certain(error: &Error) -> bool {
 }
 
 impl Operator {
-    pub(crate) fn new(backend: &MemBackend, shared: &Shared, life: u64) -> Operator {
-        let chance = Chance::of(shared.lock().plan.seed, (life << 8) + 0x0b);
+    pub(crate) fn new(backend: &MemBackend, shared: &Shared, state: u64) -> Operator {
+        let chance = Chance::of(shared.lock().plan.seed, (state << 8) + 0x0b);
         Operator {
             backend: backend.clone(),
             shared: shared.clone(),
@@ -85,9 +85,9 @@ impl Operator {
 
     async fn create(&mut self) {
         let name = format!("t{}", self.chance.below(NAMES));
-        let taken = self.shared.lock().oracle.topics.current(&name).map(|run| (run.key, run.life));
-        if let Some((key, life)) = taken {
-            return self.settle(key, &name, life).await;
+        let taken = self.shared.lock().oracle.topics.current(&name).map(|run| (run.key, run.state));
+        if let Some((key, state)) = taken {
+            return self.settle(key, &name, state).await;
         }
         let wish = Wish {
             partitions: self.chance.between(1, PARTITIONS_MAX) as u32,
@@ -130,9 +130,9 @@ impl Operator {
     }
 
     /// A name that is neither here nor there: ask again.
-    async fn settle(&mut self, key: TopicKey, name: &str, life: Life) {
-        match life {
-            Life::Dying => self.delete_run(key, name.to_string()).await,
+    async fn settle(&mut self, key: TopicKey, name: &str, state: TopicState) {
+        match state {
+            TopicState::Deleting => self.delete_run(key, name.to_string()).await,
             _ => self.list().await,
         }
     }
@@ -152,7 +152,7 @@ impl Operator {
     }
 
     async fn delete_run(&mut self, key: TopicKey, name: String) {
-        let before = self.shared.lock().oracle.topics.run(key).life;
+        let before = self.shared.lock().oracle.topics.run(key).state;
         self.shared.lock().oracle.topics.delete_requested(key);
         self.doom();
         let response = self.rpc.request(ShardId(0), &DeleteTopicRequest { name: name.clone() }).await;
@@ -165,7 +165,7 @@ impl Operator {
                 self.list().await;
             }
             Response::Refused(error) if error.code == Code::UnknownTopic => {
-                if before == Life::Live {
+                if before == TopicState::Live {
                     let what = format!("topic {name} is gone, and nobody deleted it");
                     self.shared.report(Promise::DeletedComesBack, what);
                 }

@@ -66,14 +66,14 @@ impl Producer {
         Producer { held, number, kind, acks, client }
     }
 
-    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> ProducerAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> ProducerAtWork {
         let seed = shared.lock().plan.seed;
         ProducerAtWork {
             own: self.clone(),
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            chance: Chance::of(seed, (life << 8) + u64::from(self.number)),
+            chance: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
         }
     }
 }

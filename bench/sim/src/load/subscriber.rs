@@ -63,14 +63,14 @@ impl Subscriber {
         Subscriber { held, state: Arc::default(), name, number }
     }
 
-    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> SubscriberAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> SubscriberAtWork {
         let seed = shared.lock().plan.seed;
         let at_work = SubscriberAtWork {
             own: self.clone(),
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            chance: Chance::of(seed, (life << 8) + u64::from(self.number)),
+            chance: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
         };
         if at_work.state().reader.is_none() {
             at_work.begin_reading();
@@ -108,7 +108,7 @@ impl SubscriberAtWork {
             match self.chance.below(30) {
                 0..=1 => self.commit(),
                 2 => self.seek(),
-                3 if self.chance.one_in(1, 4) => self.begin_anew(),
+                3 if self.chance.one_in(1, 4) => self.restart(),
                 4 => {
                     let wait = self.chance.skewed(1, 3_000);
                     self.backend.sleep(Duration::from_millis(wait)).await;
@@ -116,7 +116,7 @@ impl SubscriberAtWork {
                 _ => self.read_some(),
             }
             if self.state().stale {
-                self.begin_anew();
+                self.restart();
             }
             self.take_commit();
             self.watch_topics();
@@ -149,7 +149,7 @@ impl SubscriberAtWork {
             }
             self.read_some();
             if self.state().stale {
-                self.begin_anew();
+                self.restart();
             }
             self.take_commit();
             self.watch_topics();
@@ -198,7 +198,7 @@ impl SubscriberAtWork {
 
     /// Ends the client and starts another under the same name. Not while a commit is under way: it could be carried
     /// out behind the new one's back.
-    fn begin_anew(&mut self) {
+    fn restart(&mut self) {
         if self.state().commit.is_some() {
             return;
         }

@@ -1,7 +1,7 @@
 //! Everything that was ever sent, by id. What is not in it was sent by nobody.
 
 use super::part::PartKey;
-use super::topics::TopicRun;
+use super::topics::TopicIncarnation;
 use crate::payload::RecordId;
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ impl Ledger {
 }
 
 /// Why a record has no business in a partition, if so.
-pub(super) fn misplaced(sent: &Sent, key: PartKey, run: &TopicRun) -> Option<String> {
+pub(super) fn misplaced(sent: &Sent, key: PartKey, run: &TopicIncarnation) -> Option<String> {
     let id = sent.id;
     if sent.topic != run.name {
         return Some(format!("{id} was sent to {}, not to {}", sent.topic, run.name));

@@ -25,7 +25,7 @@ pub use healing::HEALS_WITHIN;
 pub use ledger::{ProducerKind, Sent};
 pub use part::{Evidence, Known, PartKey};
 pub use promise::{Findings, Promise, Violation};
-pub use topics::{Life, Listed, TopicKey, TopicRun, Wish};
+pub use topics::{Listed, TopicIncarnation, TopicKey, TopicState, Wish};
 
 use crate::payload::{Reading, RecordId};
 use delivery::Readers;
@@ -292,7 +292,7 @@ impl Oracle {
             }
         }
         let topics = &self.topics;
-        let live = |key: PartKey| topics.run(key.topic).life == Life::Live;
+        let live = |key: PartKey| topics.run(key.topic).state == TopicState::Live;
         let log_start = |key: PartKey| topics.part(key).log_start;
         self.subscriptions.found(subscription, &by_key, strict, live, log_start, &mut self.findings);
     }

@@ -23,20 +23,20 @@ pub struct Wish {
 
 /// How far a topic is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum TopicState {
     /// Asked for; it may be there or not.
     Requested,
     /// It is there.
     Live,
     /// Its end was asked for; it may be there or not.
-    Dying,
+    Deleting,
     /// It is gone, or never came.
     Gone,
 }
 
 /// One life.
 #[derive(Debug)]
-pub struct TopicRun {
+pub struct TopicIncarnation {
     /// Which.
     pub key: TopicKey,
     /// The name.
@@ -44,7 +44,7 @@ pub struct TopicRun {
     /// What it was made with.
     pub wish: Wish,
     /// How far it is.
-    pub life: Life,
+    pub state: TopicState,
     /// When it was asked for.
     pub requested_at: u64,
     /// When it was gone for certain.
@@ -56,7 +56,7 @@ pub struct TopicRun {
     parts: Vec<Part>,
 }
 
-impl TopicRun {
+impl TopicIncarnation {
     /// Whether something sent at `from` may have come here, up to `to`.
     pub fn could_hold(&self, from: u64, to: u64) -> bool {
         self.requested_at <= to && self.gone_at.is_none_or(|gone| gone >= from)
@@ -80,7 +80,7 @@ pub struct Listed {
 /// All lives of all names.
 #[derive(Debug, Default)]
 pub struct Topics {
-    runs: Vec<TopicRun>,
+    runs: Vec<TopicIncarnation>,
     by_raft_group: BTreeMap<u64, PartKey>,
 }
 
@@ -89,11 +89,11 @@ impl Topics {
     pub fn requested(&mut self, name: &str, wish: Wish, now: u64) -> TopicKey {
         let key = TopicKey(self.runs.len() as u32);
         let part = |number| Part::new(PartKey { topic: key, number });
-        self.runs.push(TopicRun {
+        self.runs.push(TopicIncarnation {
             key,
             name: name.to_string(),
             wish,
-            life: Life::Requested,
+            state: TopicState::Requested,
             requested_at: now,
             gone_at: None,
             raft_groups: Vec::new(),
@@ -108,8 +108,8 @@ impl Topics {
     }
 
     /// The node has said that it is there.
-    pub fn made(&mut self, key: TopicKey) {
-        self.run_mut(key).life = Life::Live;
+    pub fn created(&mut self, key: TopicKey) {
+        self.run_mut(key).state = TopicState::Live;
     }
 
     /// The node has refused to make it.
@@ -119,7 +119,7 @@ impl Topics {
 
     /// Somebody asks for its end.
     pub fn delete_requested(&mut self, key: TopicKey) {
-        self.run_mut(key).life = Life::Dying;
+        self.run_mut(key).state = TopicState::Deleting;
     }
 
     /// The node has said that it is gone.
@@ -145,16 +145,16 @@ impl Topics {
 
     fn end(&mut self, key: TopicKey, now: u64) {
         let run = self.run_mut(key);
-        run.life = Life::Gone;
+        run.state = TopicState::Gone;
         run.gone_at.get_or_insert(now);
     }
 
     /// A life.
-    pub fn run(&self, key: TopicKey) -> &TopicRun {
+    pub fn run(&self, key: TopicKey) -> &TopicIncarnation {
         &self.runs[key.0 as usize]
     }
 
-    fn run_mut(&mut self, key: TopicKey) -> &mut TopicRun {
+    fn run_mut(&mut self, key: TopicKey) -> &mut TopicIncarnation {
         &mut self.runs[key.0 as usize]
     }
 
@@ -177,13 +177,13 @@ impl Topics {
     }
 
     /// All lives that are there for certain.
-    pub fn live(&self) -> impl Iterator<Item = &TopicRun> {
-        self.runs.iter().filter(|run| run.life == Life::Live)
+    pub fn live(&self) -> impl Iterator<Item = &TopicIncarnation> {
+        self.runs.iter().filter(|run| run.state == TopicState::Live)
     }
 
     /// The life of a name that may be there now.
-    pub fn current(&self, name: &str) -> Option<&TopicRun> {
-        self.runs.iter().rev().find(|run| run.name == name && run.life != Life::Gone)
+    pub fn current(&self, name: &str) -> Option<&TopicIncarnation> {
+        self.runs.iter().rev().find(|run| run.name == name && run.state != TopicState::Gone)
     }
 
     /// Whether any life of a name had acks from memory.
@@ -199,7 +199,7 @@ impl Topics {
 
     /// The partitions of all lives of a name that something between two moments may have met.
     pub fn candidates(&self, name: &str, number: u32, from: u64, to: u64) -> Vec<PartKey> {
-        let fits = |run: &&TopicRun| {
+        let fits = |run: &&TopicIncarnation| {
             run.name == name && run.could_hold(from, to) && (number as usize) < run.parts.len()
         };
         self.runs.iter().filter(fits).map(|run| PartKey { topic: run.key, number }).collect()
@@ -209,16 +209,16 @@ impl Topics {
     pub(super) fn listed(&mut self, listing: &[Listed], settled: bool, now: u64, findings: &mut Findings) {
         let listed: BTreeMap<&str, &Listed> = listing.iter().map(|one| (one.name.as_str(), one)).collect();
         for at in 0..self.runs.len() {
-            let (key, life) = (self.runs[at].key, self.runs[at].life);
-            match (life, listed.get(self.runs[at].name.as_str()).copied()) {
-                (Life::Gone, _) => {}
-                (Life::Live, None) => {
+            let (key, state) = (self.runs[at].key, self.runs[at].state);
+            match (state, listed.get(self.runs[at].name.as_str()).copied()) {
+                (TopicState::Gone, _) => {}
+                (TopicState::Live, None) => {
                     let what = format!("topic {} is gone, and nobody deleted it", self.runs[at].name);
                     findings.report(Promise::DeletedComesBack, what);
                 }
-                (Life::Dying, None) => self.end(key, now),
-                (Life::Requested, None) if settled => self.end(key, now),
-                (Life::Requested, None) => {}
+                (TopicState::Deleting, None) => self.end(key, now),
+                (TopicState::Requested, None) if settled => self.end(key, now),
+                (TopicState::Requested, None) => {}
                 (_, Some(found)) => self.found(key, found, settled, findings),
             }
         }
@@ -242,8 +242,8 @@ impl Topics {
             findings.report(Promise::DeletedComesBack, what);
         } else if run.raft_groups.is_empty() {
             run.raft_groups.clone_from(&found.raft_groups);
-            if run.life == Life::Requested {
-                run.life = Life::Live;
+            if run.state == TopicState::Requested {
+                run.state = TopicState::Live;
             }
             let raft_groups: Vec<u64> = run.raft_groups.iter().map(|(raft_group, _)| *raft_group).collect();
             self.register_raft_groups(key, &raft_groups, findings);
@@ -255,8 +255,8 @@ impl Topics {
             findings.report(Promise::DeletedComesBack, what);
         }
         let run = self.run_mut(key);
-        if run.life == Life::Dying && settled {
-            run.life = Life::Live;
+        if run.state == TopicState::Deleting && settled {
+            run.state = TopicState::Live;
         }
     }
 

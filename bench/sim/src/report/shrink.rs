@@ -49,8 +49,10 @@ impl Shrinking {
         }
     }
 
-    fn fewer_lives(&mut self) {
-        while self.best.lives > 1 && self.fails(Plan { lives: self.best.lives - 1, ..self.best.clone() }) {}
+    fn fewer_incarnations(&mut self) {
+        while self.best.incarnations > 1
+            && self.fails(Plan { incarnations: self.best.incarnations - 1, ..self.best.clone() })
+        {}
     }
 
     fn fewer_clients(&mut self) {
@@ -74,7 +76,7 @@ impl Shrinking {
 pub fn shrink(plan: &Plan, promise: Promise) -> Shrunk {
     let mut shrinking = Shrinking { promise, best: plan.clone(), tries: 0 };
     shrinking.fewer_steps();
-    shrinking.fewer_lives();
+    shrinking.fewer_incarnations();
     shrinking.fewer_clients();
     shrinking.fewer_faults();
     shrinking.fewer_steps();

@@ -2,7 +2,7 @@
 //! them, clients that outlive them, and a last life without faults in which everything must heal.
 
 pub mod faults;
-mod life;
+mod incarnation;
 
 use crate::chance::Chance;
 use crate::load::{Crew, Leave};
@@ -14,13 +14,13 @@ use crate::sim::Shared;
 use flumen_io::mem::{Aim, MemMachine, MemWorld};
 use flumen_model::node::limits::JOURNAL_FILES;
 use flumen_node::simulated::check;
-use life::{End, Kill, Life};
+use incarnation::{End, Incarnation, Kill};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Duration;
 
-pub use life::quiet_panics;
-pub(crate) use life::take_panic;
+pub use incarnation::quiet_panics;
+pub(crate) use incarnation::take_panic;
 
 /// Where the simulated node keeps its data.
 pub const DATA: &str = "/data";
@@ -92,17 +92,17 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
 impl Course {
     fn live(&mut self) {
         let mut left = self.plan.steps;
-        for number in 0..self.plan.lives {
-            let last = number + 1 == self.plan.lives;
-            let steps = if last { left } else { left / (self.plan.lives - number) };
-            let life = self.draw_life(number, last);
-            self.shared.begin_life(steps, life.killed_during_request);
-            let end = self.one_life(life);
+        for number in 0..self.plan.incarnations {
+            let last = number + 1 == self.plan.incarnations;
+            let steps = if last { left } else { left / (self.plan.incarnations - number) };
+            let incarnation = self.draw_incarnation(number, last);
+            self.shared.begin_incarnation(steps, incarnation.killed_during_request);
+            let end = self.run_incarnation(incarnation);
             left -= steps - self.shared.steps_left();
             if self.is_over() {
                 return;
             }
-            self.between_lives(&end, last);
+            self.between_incarnations(&end, last);
             if self.is_over() {
                 return;
             }
@@ -113,7 +113,7 @@ impl Course {
         self.refused || self.shared.lock().oracle.violation().is_some()
     }
 
-    fn draw_life(&mut self, number: u64, last: bool) -> Life {
+    fn draw_incarnation(&mut self, number: u64, last: bool) -> Incarnation {
         let seed = self.chance.next();
         let dies = self.plan.has(Fault::Kill) || self.plan.has(Fault::PowerLoss);
         let early = self.plan.has(Fault::KillInRecovery) && self.chance.one_in(1, 3);
@@ -128,7 +128,7 @@ impl Course {
         let peace = self.chance.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
         let leave = if last || peace || settled { Leave::Settled } else { Leave::Abruptly };
         let under_load = leave == Leave::Abruptly && self.chance.one_in(2, 3);
-        Life { number, last, seed, kill, leave, peace, under_load, killed_during_request }
+        Incarnation { number, last, seed, kill, leave, peace, under_load, killed_during_request }
     }
 
     /// A change of the disk behind which the process dies: where one thing must be durable before another, a kill at any
@@ -145,11 +145,12 @@ impl Course {
         Aim { path, changes: self.chance.skewed(1, changes_max), polls: self.chance.skewed(1, 500) }
     }
 
-    fn one_life(&mut self, life: Life) -> End {
-        let faults = if life.last { None } else { Some(faults::of(&self.plan, &mut self.chance)) };
+    fn run_incarnation(&mut self, incarnation: Incarnation) -> End {
+        let faults = if incarnation.last { None } else { Some(faults::of(&self.plan, &mut self.chance)) };
         self.world.set_faults(faults.unwrap_or_default());
-        self.shared.log(0, || format!("life {} begins: {life:?}", life.number));
-        let mut end = life::live(&self.plan, &life, &self.world, &self.shared, &self.crew);
+        self.shared.log(0, || format!("life {} begins: {incarnation:?}", incarnation.number));
+        let mut end =
+            incarnation::run_incarnation(&self.plan, &incarnation, &self.world, &self.shared, &self.crew);
         if let Some(report) = self.world.last_run() {
             self.events += report.events;
             self.trace = (self.trace ^ report.trace).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);
@@ -162,7 +163,7 @@ impl Course {
     }
 
     /// What happens to a directory whose process is gone.
-    fn between_lives(&mut self, end: &End, last: bool) {
+    fn between_incarnations(&mut self, end: &End, last: bool) {
         if last {
             return;
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// A bit of everything on one core: files of both kinds of durability, names, errors, sockets, timers.
-async fn life(backend: MemBackend) {
+async fn workload(backend: MemBackend) {
     let dir = PathBuf::from(format!("/data/core-{:02}", backend.core().0));
     backend.create_dir_all(&dir).await.unwrap();
     backend.sync_dir(Path::new("/data")).await.unwrap();
@@ -57,7 +57,7 @@ fn fold(hash: u64, bytes: &[u8]) -> u64 {
 }
 
 /// Everything on the disk, as one number.
-pub(super) fn disk_print(world: &MemWorld) -> u64 {
+pub(super) fn disk_hash(world: &MemWorld) -> u64 {
     world.files().iter().fold(0xCBF2_9CE4_8422_2325, |hash, (path, size)| {
         let hash = fold(hash, path.as_os_str().as_encoded_bytes());
         let hash = fold(hash, &size.to_le_bytes());
@@ -67,7 +67,7 @@ pub(super) fn disk_print(world: &MemWorld) -> u64 {
 
 /// Two cores that live side by side and talk, are stopped, lose their power, and live again. Gives the trace of
 /// each run and what was on the disk after the power loss.
-pub(super) fn lives(world: &MemWorld, seed: u64) -> Vec<u64> {
+pub(super) fn three_runs(world: &MemWorld, seed: u64) -> Vec<u64> {
     world.fail_next(DiskOp::Write, "log");
     world.fail_next(DiskOp::Sync, "log");
     let mut prints = Vec::new();
@@ -102,13 +102,13 @@ pub(super) fn lives(world: &MemWorld, seed: u64) -> Vec<u64> {
                         }
                     }));
                 }
-                life(backend).await;
+                workload(backend).await;
             }
         };
         machine.run(vec![main(), main()]).unwrap();
         prints.push(world.last_run().unwrap().trace);
         world.crash(seed + run);
-        prints.push(disk_print(world));
+        prints.push(disk_hash(world));
     }
     prints
 }
@@ -160,6 +160,6 @@ const BEFORE: [[u64; 6]; 5] = [
 #[test]
 fn runs_without_faults_are_what_they_were() {
     for (seed, before) in BEFORE.iter().enumerate() {
-        assert_eq!(lives(&MemWorld::new(), seed as u64), before, "seed {seed}");
+        assert_eq!(three_runs(&MemWorld::new(), seed as u64), before, "seed {seed}");
     }
 }

@@ -156,7 +156,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
                 }
                 raft_group.commit = raft_group.commit.max(frame.index);
             }
-            FrameKind::Point => raft_group.begin_behind(lsn, &frames::to_point(frame)?),
+            FrameKind::Point => raft_group.restart_after(lsn, &frames::to_point(frame)?),
             _ if is_entry => self.entry(lsn, frame)?,
             _ => {}
         }

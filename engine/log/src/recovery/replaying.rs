@@ -54,7 +54,7 @@ impl<B: IoBackend> Replaying<B> {
     }
 
     /// The log begins anew behind a point: nothing that came before it is in the log any more.
-    pub(super) fn begin_behind(&mut self, lsn: Lsn, point: &Point) {
+    pub(super) fn restart_after(&mut self, lsn: Lsn, point: &Point) {
         self.pending.clear();
         if lsn > self.base {
             self.log.set_point(point);

@@ -1,10 +1,10 @@
 //! Recovery of damaged groups: nothing acked goes, and the journal moves on without them.
 
-mod anew;
 mod bypass;
 mod freeing;
 mod histories;
 mod outcome;
+mod reset;
 mod voters;
 
 use super::*;
@@ -265,7 +265,7 @@ fn a_group_whose_state_is_lost_leaves_traces_and_takes_its_place_as_damaged() {
         recovered.log.write(
             &RaftGroupLog::new(
                 RAFT_GROUP,
-                RaftGroupState::birth(TOPIC, PartitionNumber(0), REPLICA, birth()),
+                RaftGroupState::initial(TOPIC, PartitionNumber(0), REPLICA, birth()),
                 None,
             ),
             1,

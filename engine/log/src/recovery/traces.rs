@@ -19,14 +19,14 @@ pub struct Lost {
 
 /// When a replica was born, by its group and id: state groups come first, in their own order; all others in that of the ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Born {
+enum CreationOrder {
     State(RaftGroupId),
     Data(ReplicaId),
 }
 
-impl Born {
-    fn new(raft_group: RaftGroupId, replica: ReplicaId) -> Born {
-        if raft_group.is_state() { Born::State(raft_group) } else { Born::Data(replica) }
+impl CreationOrder {
+    fn new(raft_group: RaftGroupId, replica: ReplicaId) -> CreationOrder {
+        if raft_group.is_state() { CreationOrder::State(raft_group) } else { CreationOrder::Data(replica) }
     }
 }
 
@@ -35,7 +35,7 @@ impl Born {
 pub struct Traces {
     headless: BTreeMap<RaftGroupId, Lost>,
     /// The newest replica that is here.
-    newest: Option<Born>,
+    newest: Option<CreationOrder>,
     /// Something is lost, and whose it was cannot be told.
     unknown: bool,
 }
@@ -49,14 +49,14 @@ impl Traces {
     /// Where a group has frames and no state, the replica that is asked for first after a start is taken for theirs.
     /// A member of a cluster voids the frames of what it removes, so that none are left when the group comes back.
     pub fn lost(&self, raft_group: RaftGroupId, replica: ReplicaId, at_start: bool) -> Option<Lost> {
-        let born = Born::new(raft_group, replica);
-        let born = || (Some(born) < self.newest || at_start && self.unknown).then(Lost::default);
-        self.headless.get(&raft_group).copied().or_else(born)
+        let created = CreationOrder::new(raft_group, replica);
+        let created = || (Some(created) < self.newest || at_start && self.unknown).then(Lost::default);
+        self.headless.get(&raft_group).copied().or_else(created)
     }
 
     /// A group with a checkpoint.
     pub(super) fn found(&mut self, raft_group: RaftGroupId, replica: ReplicaId) {
-        self.newest = self.newest.max(Some(Born::new(raft_group, replica)));
+        self.newest = self.newest.max(Some(CreationOrder::new(raft_group, replica)));
     }
 
     /// A group of which only damage tells.

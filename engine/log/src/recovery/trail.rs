@@ -41,11 +41,11 @@ impl Trail {
         while self.bytes > BYTES_MAX {
             let gone = self.entries.pop_front().expect("what has bytes has entries");
             self.bytes -= gone.data.len();
-            self.begin_behind(&gone);
+            self.restart_after(&gone);
         }
     }
 
-    fn begin_behind(&mut self, gone: &Entry) {
+    fn restart_after(&mut self, gone: &Entry) {
         self.start.index = gone.index;
         self.start.term = gone.term;
         self.terms.retain(|(first, _)| *first > gone.index);

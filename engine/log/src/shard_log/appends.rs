@@ -25,12 +25,12 @@ pub(super) enum InFlight {
         point: Point,
     },
     /// What the journal had of the group before is void; its log begins behind this index.
-    Anew {
+    Reset {
         raft_group: RaftGroupId,
         index: u64,
     },
     /// Entries that were written before, from the first to the last.
-    Again {
+    Rewritten {
         raft_group: RaftGroupId,
         indexes: Option<(u64, u64)>,
     },
@@ -42,8 +42,8 @@ impl InFlight {
             InFlight::Ready { raft_group, .. }
             | InFlight::Part { raft_group }
             | InFlight::Checkpoint { raft_group, .. }
-            | InFlight::Anew { raft_group, .. }
-            | InFlight::Again { raft_group, .. } => *raft_group,
+            | InFlight::Reset { raft_group, .. }
+            | InFlight::Rewritten { raft_group, .. } => *raft_group,
         }
     }
 }
@@ -159,7 +159,7 @@ impl<B: IoBackend> ShardLog<B> {
                     events.checkpointed(raft_group, point);
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Anew { raft_group, index } => {
+                InFlight::Reset { raft_group, index } => {
                     if let Some(log) = self.raft_group(raft_group) {
                         log.replaced_from(0);
                         self.touch(raft_group, durable.file_seq, None);
@@ -167,7 +167,9 @@ impl<B: IoBackend> ShardLog<B> {
                     }
                     self.checkpoint_wake.notify_all();
                 }
-                InFlight::Again { raft_group, indexes } => self.touch(raft_group, durable.file_seq, indexes),
+                InFlight::Rewritten { raft_group, indexes } => {
+                    self.touch(raft_group, durable.file_seq, indexes)
+                }
             }
         }
         if self.awaits_commits.get() || self.journal.free_files() < self.free_files_wanted() {

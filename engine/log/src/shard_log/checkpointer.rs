@@ -153,7 +153,7 @@ impl<B: IoBackend> ShardLog<B> {
 
     /// Spreads a group's batches unless they are few, makes them durable and queues the group's checkpoint.
     pub async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>, events: &dyn LogEvents) -> Result<()> {
-        let life = log.life();
+        let incarnation = log.incarnation();
         if let Some(machine) = events.large_machine(log.raft_group()) {
             log.checkpoint_bytes.set(machine.bytes);
             self.checkpoint_in_parts(log, machine).await;
@@ -172,7 +172,7 @@ impl<B: IoBackend> ShardLog<B> {
             segments.sync(&self.backend).await?;
         }
         state.machine = machine;
-        if !log.is_removed() && log.life() == life {
+        if !log.is_removed() && log.incarnation() == incarnation {
             // A vote or term that was queued meanwhile must not be taken back by an older one in this checkpoint.
             state.hard_state = log.state().hard_state;
             self.append_state(log.raft_group(), &state);

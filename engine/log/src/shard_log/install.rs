@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 /// What a leader says of a log beside the point where it begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Image {
+pub struct SnapshotState {
     /// Records below are deleted.
     pub log_start: Offset,
     /// The offset that the first record behind the point takes.
@@ -43,7 +43,7 @@ impl<B: IoBackend> ShardLog<B> {
         log: &Rc<RaftGroupLog<B>>,
         number: u64,
         write: &Write,
-        image: Image,
+        snapshot: SnapshotState,
         events: &dyn LogEvents,
     ) -> Result<()> {
         let point = write.point.clone().expect("a point is installed");
@@ -66,7 +66,7 @@ impl<B: IoBackend> ShardLog<B> {
         if log.is_removed() {
             return Ok(());
         }
-        let Image { log_start, next_offset, epochs, machine } = image;
+        let SnapshotState { log_start, next_offset, epochs, machine } = snapshot;
         let known = write.hard_state.unwrap_or(state.hard_state);
         let hard_state = HardState { commit: known.commit.max(point.index), ..known };
         let end = state.next_offset;
@@ -74,14 +74,14 @@ impl<B: IoBackend> ShardLog<B> {
             RaftGroupState { start: point, hard_state, log_start, next_offset, epochs, machine, ..state };
         state.note_hole(end, next_offset);
         let ready = InFlight::Ready { raft_group: log.raft_group(), number, indexes: indexes(write) };
-        self.append_anew(log.raft_group(), &state, frames::of_write(log.raft_group(), write), Some(ready));
-        log.begin_anew(state);
+        self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), write), Some(ready));
+        log.reset_to(state);
         Ok(())
     }
 
     /// Queues a state that voids what the journal has of its group, and what follows on it, as one append. Of a large state
     /// all parts but the last go ahead; without the last they mean nothing.
-    pub(super) fn append_anew(
+    pub(super) fn append_reset(
         &self,
         raft_group: RaftGroupId,
         state: &RaftGroupState,
@@ -91,7 +91,7 @@ impl<B: IoBackend> ShardLog<B> {
         let last = self.append_parts(raft_group, state);
         let reset = frames::of_reset(raft_group, last.base_offset);
         let frames = [reset, last].into_iter().chain(behind).collect();
-        let anew = InFlight::Anew { raft_group, index: state.start.index.0 };
-        self.append(Append { also, ..Append::new(frames, anew) });
+        let purpose = InFlight::Reset { raft_group, index: state.start.index.0 };
+        self.append(Append { also, ..Append::new(frames, purpose) });
     }
 }

@@ -19,7 +19,7 @@ impl<B: IoBackend> ShardLog<B> {
     /// in the middle leaves the one before.
     pub(super) async fn checkpoint_in_parts(&self, log: &RaftGroupLog<B>, machine: Pieces) {
         log.forget_machine();
-        let (state, life) = (log.state().clone(), log.life());
+        let (state, incarnation) = (log.state().clone(), log.incarnation());
         let (raft_group, point, sequence) = (log.raft_group(), state.start.clone(), self.next_checkpoint());
         // The machine comes last: its length, and its bytes.
         let mut ready = BytesMut::from(&state.encode()[..]);
@@ -36,7 +36,7 @@ impl<B: IoBackend> ShardLog<B> {
                 let ticket = self.journal.append(vec![frame]);
                 self.in_flight.borrow_mut().push_back((ticket, InFlight::Part { raft_group }));
                 number += 1;
-                if !self.is_written(ticket).await || log.is_removed() || log.life() != life {
+                if !self.is_written(ticket).await || log.is_removed() || log.incarnation() != incarnation {
                     return;
                 }
             }

@@ -34,7 +34,7 @@ impl<B: IoBackend> ShardLog<B> {
             return Ok(());
         };
         // One instant: applied point, segments and machine belong together.
-        let (mut state, life) = (log.state().clone(), log.life());
+        let (mut state, incarnation) = (log.state().clone(), log.incarnation());
         state.machine = machine;
         if let Some(segments) = log.segments() {
             state.segments = segments.state().encode();
@@ -42,7 +42,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         let Some(open) = events.open_entries(log.raft_group()) else { return Ok(()) };
         let applied = log.state().start.index;
-        if log.is_removed() || log.life() != life || applied != state.start.index {
+        if log.is_removed() || log.incarnation() != incarnation || applied != state.start.index {
             return Ok(());
         }
         let last_part = state.encode().len() % PART_BYTES_MAX;
@@ -53,9 +53,9 @@ impl<B: IoBackend> ShardLog<B> {
         }
         state.hard_state = log.state().hard_state;
         let write = Write { hard_state: Some(state.hard_state), entries: open, ..Write::default() };
-        log.next_life();
-        let again = InFlight::Again { raft_group: log.raft_group(), indexes: indexes(&write) };
-        self.append_anew(log.raft_group(), &state, frames::of_write(log.raft_group(), &write), Some(again));
+        log.next_incarnation();
+        let again = InFlight::Rewritten { raft_group: log.raft_group(), indexes: indexes(&write) };
+        self.append_reset(log.raft_group(), &state, frames::of_write(log.raft_group(), &write), Some(again));
         tracing::info!(
             group = log.raft_group().0,
             entries = write.entries.len(),

@@ -1,8 +1,8 @@
 //! The metadata of a backup: the same topics and groups, all on one node that knows no other.
 
 use super::node::{Member, Node};
-use super::topic::{FirstReplicas, Partition, Replica, Topic};
-use super::view::{Birth, Tables};
+use super::topic::{InitialReplicas, Partition, Replica, Topic};
+use super::view::{ClusterIdentity, Tables};
 use super::{Metadata, ReplicationFactor};
 use flumen_model::{NodeId, ShardId};
 use flumen_replication::ReplicaId;
@@ -24,8 +24,8 @@ impl Metadata {
         };
         let mut tables = Tables {
             version: self.tables.version,
-            birth: self.tables.birth.map(|birth| Birth { cluster: directory, ..birth }),
-            nodes: Arc::new(vec![Node::born(&Member {
+            identity: self.tables.identity.map(|birth| ClusterIdentity { cluster: directory, ..birth }),
+            nodes: Arc::new(vec![Node::from_member(&Member {
                 id: NodeId::FIRST,
                 directory,
                 shards,
@@ -43,7 +43,7 @@ impl Metadata {
                 number,
                 raft_group,
                 leader_epoch_base,
-                born: FirstReplicas { lowest: replica.id, count: 1 },
+                initial_replicas: InitialReplicas { lowest: replica.id, count: 1 },
                 replicas: [replica].into_iter().collect(),
                 is_single: false,
                 reassignment: None,

@@ -8,7 +8,7 @@ mod replace;
 use super::command::{AlterTopic, Command, CreateTopic};
 use super::factor::ReplicationFactor;
 use super::placement::Wanted;
-use super::topic::{FirstReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
+use super::topic::{InitialReplicas, Partition, Places, Replica, Replicas, Tombstone, Topic, Unpurged};
 use super::view::Tables;
 use super::{Metadata, Outcome};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
@@ -22,7 +22,7 @@ impl Metadata {
         if let Command::Init(init) = command {
             return self.init(init);
         }
-        if self.tables.birth.is_none() {
+        if self.tables.identity.is_none() {
             return Err(Error::new(
                 Code::NotReady,
                 "the metadata are not born yet: wait until the node has started",
@@ -137,7 +137,7 @@ impl Metadata {
                 number: PartitionNumber(first + number),
                 raft_group: RaftGroupId(self.next_raft_group + u64::from(number)),
                 // The second of two is a copy, and comes as any later replica does.
-                born: FirstReplicas {
+                initial_replicas: InitialReplicas {
                     lowest: replicas[0].id,
                     count: if replicas.len() == 2 && self.tables.has_reassignments() {
                         1

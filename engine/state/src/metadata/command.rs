@@ -372,19 +372,19 @@ fn put_init(out: &mut BytesMut, init: &Init) {
 fn read_init(reader: &mut Reader<'_>) -> Result<Init> {
     let (cluster, directory, shards) = (reader.uuid()?, reader.uuid()?, reader.u16()?);
     let member = Member { id: NodeId::FIRST, directory, shards, batch_bytes_max: 0 };
-    Ok(Init { members: vec![member], ..read_birth(reader, cluster)? })
+    Ok(Init { members: vec![member], ..read_init_common(reader, cluster)? })
 }
 
 fn read_cluster(reader: &mut Reader<'_>) -> Result<Init> {
     let cluster = reader.uuid()?;
-    let init = read_birth(reader, cluster)?;
+    let init = read_init_common(reader, cluster)?;
     let count = reader.count(MEMBER_BYTES)?;
     let members = (0..count).map(|_| read_member(reader)).collect::<Result<_>>()?;
     Ok(Init { members, ..init })
 }
 
 /// What both versions of a birth have, without its members.
-fn read_birth(reader: &mut Reader<'_>, cluster: Uuid) -> Result<Init> {
+fn read_init_common(reader: &mut Reader<'_>, cluster: Uuid) -> Result<Init> {
     Ok(Init {
         cluster,
         members: Vec::new(),

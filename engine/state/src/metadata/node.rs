@@ -115,7 +115,7 @@ pub struct Member {
 
 impl Node {
     /// A member at the birth of its cluster, which has said nothing yet.
-    pub(super) fn born(member: &Member) -> Node {
+    pub(super) fn from_member(member: &Member) -> Node {
         let Member { id, directory, shards, batch_bytes_max } = *member;
         Node {
             id,
@@ -192,7 +192,7 @@ impl Node {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>, version: u16) -> Result<Node> {
-        let mut node = Node::born(&read_member(reader)?);
+        let mut node = Node::from_member(&read_member(reader)?);
         let state = NodeState::read(reader)?;
         let (offline, is_later, is_rebuilding) = (read_flag(reader)?, read_flag(reader)?, read_flag(reader)?);
         let (rack, addresses) = match read_flag(reader)? {

@@ -35,7 +35,7 @@ struct Head {
     cluster: [u8; 16],
     /// Of a node that is alone.
     directory: [u8; 16],
-    born: I64,
+    created: I64,
 }
 
 impl Metadata {
@@ -117,9 +117,9 @@ impl Metadata {
             next_raft_group: self.next_raft_group.into(),
             next_producer: self.next_producer.into(),
             next_replica: self.next_replica.into(),
-            cluster: tables.birth.map_or([0; 16], |birth| birth.cluster.into_bytes()),
+            cluster: tables.identity.map_or([0; 16], |birth| birth.cluster.into_bytes()),
             directory: alone.map_or([0; 16], |node| node.directory.into_bytes()),
-            born: tables.birth.map_or(0, |birth| birth.time.0).into(),
+            created: tables.identity.map_or(0, |birth| birth.time.0).into(),
         }
     }
 }

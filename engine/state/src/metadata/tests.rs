@@ -105,7 +105,7 @@ fn groups_of(topic: &Topic) -> Vec<u64> {
 fn nothing_goes_before_birth() {
     let mut raft_group = Group { machine: Metadata::new(), index: 0 };
     assert_eq!(raft_group.refused(Command::AllocateProducers { count: 1 }).code, Code::NotReady);
-    assert!(raft_group.machine.view().birth().is_none());
+    assert!(raft_group.machine.view().identity().is_none());
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_birth_may_be_repeated_but_not_changed() {
     assert_eq!(raft_group.run(Command::Init(later)), Outcome::Unchanged);
     assert_eq!(raft_group.refused(Command::Init(init(3))).code, Code::InvalidRequest);
     let view = raft_group.machine.view();
-    assert_eq!(view.birth().map(|birth| birth.cluster), Some(NODE));
+    assert_eq!(view.identity().map(|birth| birth.cluster), Some(NODE));
     assert_eq!((view.version(), view.features()), (1, 1));
 }
 

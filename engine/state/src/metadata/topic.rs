@@ -47,14 +47,14 @@ pub struct Move {
 /// The replicas that a group was born with: so many ids in a row. They begin together and with nothing; whoever comes later
 /// begins with what they have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FirstReplicas {
+pub struct InitialReplicas {
     /// The lowest id.
     pub lowest: ReplicaId,
     /// How many they were.
     pub count: u16,
 }
 
-impl FirstReplicas {
+impl InitialReplicas {
     /// Their ids.
     pub fn ids(self) -> impl Iterator<Item = ReplicaId> {
         (self.lowest.0..).take(self.count.into()).map(ReplicaId)
@@ -98,7 +98,7 @@ pub struct Partition {
     /// Its replicas, at least one; those that are wanted are on different nodes. The first shall lead when nothing speaks against it.
     pub replicas: Replicas,
     /// The replicas that it began with.
-    pub born: FirstReplicas,
+    pub initial_replicas: InitialReplicas,
     /// The group's terms, Kafka's leader epochs, begin behind it: one that begins again with nothing must not fall back.
     pub leader_epoch_base: u32,
     /// One replica was asked for, of its topic or of this partition: it does not grow with the cluster.

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 /// What was fixed when the metadata were born.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct ClusterIdentity {
     /// The cluster's id. A node that is alone is a cluster too.
     pub cluster: Uuid,
     /// When it happened.
@@ -24,7 +24,7 @@ pub struct Birth {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tables {
     pub(super) version: u64,
-    pub(super) birth: Option<Birth>,
+    pub(super) identity: Option<ClusterIdentity>,
     pub(super) features: u64,
     /// By number, which begins with 1; empty before birth.
     pub(super) nodes: Arc<Vec<Node>>,
@@ -106,8 +106,8 @@ impl MetadataView {
     }
 
     /// What was fixed at birth; `None` before.
-    pub fn birth(&self) -> Option<&Birth> {
-        self.tables.birth.as_ref()
+    pub fn identity(&self) -> Option<&ClusterIdentity> {
+        self.tables.identity.as_ref()
     }
 
     /// The finalized features, a bit each.

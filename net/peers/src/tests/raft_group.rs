@@ -32,7 +32,7 @@ impl Audience for Replica {
 impl Replica {
     fn new(node: u32) -> Replica {
         let conf = Conf::of_voters([1, 2, 3].map(ReplicaId));
-        let birth = Driver::birth(Point { index: Index(1), term: Term(1), conf });
+        let birth = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
         let config = Config { rank: node - 1, ..Config::new(ReplicaId(node.into()), 7) };
         Replica {
             driver: RefCell::new(Driver::new(config, birth)),

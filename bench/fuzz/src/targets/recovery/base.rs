@@ -96,7 +96,7 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
     let events: Rc<dyn LogEvents> = ears.clone();
     let (writing, of_writer) = (log.clone(), events.clone());
     let writer = backend.spawn(async move { writing.run_writer(of_writer).await });
-    let logs = GROUPS.map(|(raft_group, _)| birth(&log, raft_group));
+    let logs = GROUPS.map(|(raft_group, _)| create_group(&log, raft_group));
     let mut written = BTreeMap::new();
     for number in 0..BATCHES {
         for ((raft_group, value_bytes), group_log) in GROUPS.iter().zip(&logs) {
@@ -120,7 +120,7 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
     written
 }
 
-fn birth(log: &Rc<ShardLog<MemBackend>>, raft_group: RaftGroupId) -> Rc<RaftGroupLog<MemBackend>> {
+fn create_group(log: &Rc<ShardLog<MemBackend>>, raft_group: RaftGroupId) -> Rc<RaftGroupLog<MemBackend>> {
     let topic = TopicId::from_random(u128::from(raft_group.0));
     let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
     log.create_raft_group(raft_group, topic, PartitionNumber(0), REPLICA, start)

@@ -57,9 +57,9 @@ impl Member {
         }
     }
 
-    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> MemberAtWork {
+    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> MemberAtWork {
         let plan: Plan = shared.lock().plan.clone();
-        let mut chance = Chance::of(plan.seed, (life << 8) + u64::from(self.number));
+        let mut chance = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
         self.progress.lock().unwrap_or_else(PoisonError::into_inner).clear();
         MemberAtWork {
             own: self.clone(),

@@ -5,7 +5,7 @@
 use super::{Catalog, REQUEST_TIMEOUT, Seat, topic_name};
 use crate::chance::Chance;
 use crate::load::is_quiet;
-use crate::oracle::{Life, Named, PartKey, ProducerKind, Sent};
+use crate::oracle::{Named, PartKey, ProducerKind, Sent, TopicState};
 use crate::payload::{RecordId, VALUE_BYTES_MIN, value};
 use crate::plan::Client;
 use crate::sim::Shared;
@@ -74,10 +74,15 @@ impl KafkaProducer {
         KafkaProducer { number, is_idempotent: client == Client::KafkaIdempotent, kept: Arc::default() }
     }
 
-    pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, life: u64) -> KafkaProducerAtWork {
+    pub(crate) fn start(
+        &self,
+        backend: &MemBackend,
+        shared: &Shared,
+        incarnation: u64,
+    ) -> KafkaProducerAtWork {
         let plan = shared.lock().plan.clone();
         let dialect = if self.is_idempotent { Dialect::Java } else { Dialect::Librdkafka };
-        let mut chance = Chance::of(plan.seed, (life << 8) + u64::from(self.number));
+        let mut chance = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
         KafkaProducerAtWork {
             own: self.clone(),
             backend: backend.clone(),
@@ -320,7 +325,7 @@ impl KafkaProducerAtWork {
         };
         let gives_up = !self.own.is_idempotent || kept.partitions.values().any(is_late);
         kept.partitions.retain(|key, partition_state| {
-            let is_over = gives_up || sim.oracle.topics.run(key.topic).life == Life::Gone;
+            let is_over = gives_up || sim.oracle.topics.run(key.topic).state == TopicState::Gone;
             if is_over {
                 partition_state
                     .open

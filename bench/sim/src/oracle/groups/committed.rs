@@ -57,11 +57,11 @@ impl Commits {
         self.of.values_mut().for_each(|commits| commits.retain(|commit| commit.id != id));
     }
 
-    pub(super) fn acked(&mut self, id: CommitId, now: u64, life: impl Fn(&Named) -> Option<PartKey>) {
+    pub(super) fn acked(&mut self, id: CommitId, now: u64, incarnation: impl Fn(&Named) -> Option<PartKey>) {
         self.latest = now;
         for (name, commits) in &mut self.of {
             if let Some(commit) = commits.iter_mut().find(|commit| commit.id == id) {
-                commit.acked = life(name).map(|key| (key, now));
+                commit.acked = incarnation(name).map(|key| (key, now));
                 commit.over_at = Some(now);
                 forget(commits, now.saturating_sub(REQUEST_DURATION_MAX));
             }

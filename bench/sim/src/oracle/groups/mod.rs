@@ -9,7 +9,7 @@ mod stays;
 
 pub use committed::CommitId;
 
-use super::{Life, Oracle, PartKey};
+use super::{Oracle, PartKey, TopicState};
 use committed::Commits;
 use fenced::Fences;
 use owner::Owners;
@@ -169,7 +169,7 @@ impl Oracle {
         (requested_at, now): (u64, u64),
     ) {
         let run = self.topics.run(key.topic);
-        if run.life == Life::Live {
+        if run.state == TopicState::Live {
             let part =
                 committed::Part { key, name: (run.name.clone(), key.number), created_at: run.requested_at };
             let commits = &self.groups.group(group).commits;

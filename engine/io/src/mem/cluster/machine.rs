@@ -61,8 +61,9 @@ impl ClusterMachine {
         let process = {
             let mut run = self.cluster.0.run.borrow_mut();
             let run = run.as_mut().expect("processes are started by the script of a run");
-            let life = 1 + run.processes.iter().filter(|(machine, _)| *machine == self.number).count();
-            let process = Process::new(&run.exec, &self.world.0.fate, &format!("{}/{life}", self.name));
+            let incarnation = 1 + run.processes.iter().filter(|(machine, _)| *machine == self.number).count();
+            let process =
+                Process::new(&run.exec, &self.world.0.fate, &format!("{}/{incarnation}", self.name));
             run.processes.push((self.number, Rc::clone(&process)));
             process
         };

@@ -3,7 +3,7 @@
 
 use super::{ALWAYS, BLOCK, always, filled, open, run, world, write};
 use crate::local::{join2, timeout};
-use crate::mem::unchanged_tests::{disk_print, lives};
+use crate::mem::unchanged_tests::{disk_hash, three_runs};
 use crate::mem::{Chance, Faults, FileChance, MemBackend, MemMachine, MemWorld, Outcome, Pace};
 use crate::{Access, Durability, File, IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -117,7 +117,7 @@ fn run_three_times(seed: u64, set: fn(&mut Faults)) -> (Vec<u64>, MemWorld) {
         let report = world.last_run().unwrap();
         prints.extend([report.trace, report.polls, report.events, report.elapsed.as_nanos() as u64]);
         world.crash(seed * 10 + run);
-        prints.push(disk_print(&world));
+        prints.push(disk_hash(&world));
     }
     (prints, world)
 }
@@ -183,9 +183,9 @@ fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
         faults.cores.stall = ALWAYS.at_most(0);
     };
     for seed in 0..3 {
-        let quiet = lives(&MemWorld::new(), seed);
-        assert_eq!(quiet, lives(&world(bounds_only), seed));
-        assert_eq!(quiet, lives(&world(elsewhere), seed), "what is drawn and spared moves nothing");
+        let quiet = three_runs(&MemWorld::new(), seed);
+        assert_eq!(quiet, three_runs(&world(bounds_only), seed));
+        assert_eq!(quiet, three_runs(&world(elsewhere), seed), "what is drawn and spared moves nothing");
     }
 }
 

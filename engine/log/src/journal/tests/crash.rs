@@ -54,7 +54,7 @@ impl ScanVisitor for ByFile {
 }
 
 /// One life of a node: scan, open, append for as long as it goes, release what is old.
-async fn life(
+async fn incarnation(
     backend: MemBackend,
     spec: JournalSpec,
     events: mpsc::Sender<Event>,
@@ -177,7 +177,7 @@ fn crashes(seed: u64, lives: u64) -> u64 {
         let (life_spec, next_index, life_seed) = (spec.clone(), history.next_index, dice.below(1 << 30));
         let time = Duration::from_micros(500 + dice.below(60_000) / (1 + dice.below(8)));
         let machine = MemMachine::new(world.clone(), dice.below(1 << 30)).stop_after(time);
-        run::<(), _>(machine, move |backend| life(backend, life_spec, tx, next_index, life_seed));
+        run::<(), _>(machine, move |backend| incarnation(backend, life_spec, tx, next_index, life_seed));
         for event in events.try_iter() {
             history.learn(event, &format!("seed {seed}, life {number}"));
         }

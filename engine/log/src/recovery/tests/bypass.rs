@@ -177,7 +177,7 @@ impl Rig {
 }
 
 /// Runs a life that ends with a loss of power.
-fn life<F: Future<Output = ()> + 'static>(
+fn incarnation<F: Future<Output = ()> + 'static>(
     world: &MemWorld,
     seed: u64,
     main: impl FnOnce(MemBackend) -> F + Send + 'static,
@@ -190,7 +190,7 @@ fn life<F: Future<Output = ()> + 'static>(
 fn comes_back(world: &MemWorld, from: u64, bytes: &[u8]) {
     for seed in [11, 12] {
         let bytes = bytes.to_vec();
-        life(world, seed, move |backend| async move {
+        incarnation(world, seed, move |backend| async move {
             assert!(Rig::again(&backend).await.stored(from).await == bytes, "life {seed}");
         });
     }
@@ -226,7 +226,7 @@ fn a_long_run_reaches_the_disk_once_and_its_segments_are_those_of_a_log_that_wri
 fn runs_follow_each_other_without_a_wait_and_small_batches_between_them_find_their_places() {
     let entry = |offset| if offset % 3 == 0 { entry(offset) } else { large(1, offset) };
     let world = MemWorld::new();
-    life(&world, 1, move |backend| async move {
+    incarnation(&world, 1, move |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let numbers =
             [2..3, 3..4, 4..9, 9..10, 10..12].map(|offsets| rig.send(1, offsets.map(entry).collect()));
@@ -257,7 +257,7 @@ fn a_small_partition_is_acked_while_the_run_of_another_one_is_on_its_way() {
 #[test]
 fn what_is_held_for_a_run_is_written_before_the_log_closes() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let number = rig.send(1, vec![large(1, 2)]);
         rig.shard.close();

@@ -2,7 +2,7 @@
 //! go and come back. It is cut off at any moment, and what recovery makes of it is what a plain model says.
 
 use super::*;
-use crate::shard_log::Image;
+use crate::shard_log::SnapshotState;
 use crate::superblock::Feature;
 use flumen_model::batch::Batches;
 use std::cell::Cell;
@@ -183,7 +183,7 @@ impl History {
         };
         // One in three has a machine that goes ahead in parts.
         let machine = vec![7; if chance.below(3) == 0 { 1_200_000 } else { 10 }].into();
-        let image = Image { next_offset: Offset(offset), machine, ..Image::default() };
+        let image = SnapshotState { next_offset: Offset(offset), machine, ..SnapshotState::default() };
         let number = self.begin();
         let log = self.log.raft_group(raft_group).expect("it is there");
         self.log.install(&log, number, &write, image, &*self.ear).await.expect("space");

@@ -23,7 +23,7 @@ struct Journal {
     finished: bool,
 }
 
-struct Life {
+struct Incarnation {
     all: Vec<BatchRef>,
     journal: Journal,
     chance: Chance,
@@ -32,7 +32,7 @@ struct Life {
     tell: Sender<Journal>,
 }
 
-impl Life {
+impl Incarnation {
     async fn live(mut self, backend: Recorder) {
         let segments = self.wake(&backend);
         segments.trim(&backend, Offset(self.journal.log_start)).await.expect("boot");
@@ -149,13 +149,13 @@ fn survives(seed: u64) {
     let all = batches(seed, 1500, 1500, seed.is_multiple_of(3));
     let segment_bytes = [30_000, 150_000, 512 * 1024, 64 << 20][chance.below(4) as usize];
     let mut journal = Journal::default();
-    for life in 0..6 {
+    for incarnation in 0..6 {
         let (tell, told) = mpsc::channel();
         let life_chance = Chance(chance.next());
-        let is_last = life == 5;
+        let is_last = incarnation == 5;
         // All but the last one are killed.
         let steps = if is_last { 40 } else { u64::MAX };
-        let one = Life {
+        let one = Incarnation {
             all: all.clone(),
             journal: journal.clone(),
             chance: life_chance,

@@ -180,7 +180,7 @@ impl Subscriber for Ear {
 
 #[test]
 fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
-    let life = |backend: MemBackend| async move {
+    let incarnation = |backend: MemBackend| async move {
         let segments = Rc::new(empty());
         let files = segments.spec.open_files.clone();
         batches(5, 100, 3000, false).into_iter().for_each(|batch| segments.push(batch));
@@ -198,5 +198,5 @@ fn a_shortage_is_told_once_when_it_begins_and_once_when_it_is_over() {
         files.recover(backend.now());
         assert_eq!(SAID.get(), 2);
     };
-    tracing::subscriber::with_default(Ear, || run(&MemWorld::new(), 1, life));
+    tracing::subscriber::with_default(Ear, || run(&MemWorld::new(), 1, incarnation));
 }

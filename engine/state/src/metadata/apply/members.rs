@@ -72,7 +72,7 @@ impl Metadata {
             offline: true,
             votes: false,
             joined_at,
-            ..Node::born(member)
+            ..Node::from_member(member)
         });
         Ok(if *takes_share { self.ask_for_balance() } else { Outcome::Reshaped })
     }

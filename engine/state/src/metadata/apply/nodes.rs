@@ -3,20 +3,20 @@
 use super::{Metadata, Outcome, invalid};
 use crate::metadata::command::{FIRST_DATA_REPLICA, Init};
 use crate::metadata::node::{Announcement, Member, Node, NodeState, are_members, is_sound};
-use crate::metadata::view::Birth;
+use crate::metadata::view::ClusterIdentity;
 use flumen_model::node::limits::NODES_MAX;
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result};
 use std::sync::Arc;
 
 impl Metadata {
     pub(super) fn init(&mut self, init: &Init) -> Result<Outcome> {
-        if let Some(born) = self.tables.birth {
+        if let Some(born) = self.tables.identity {
             let is_known = |&Member { id, directory, shards, .. }: &Member| {
                 let known = self.tables.node(id);
                 known.is_some_and(|known| (known.directory, known.shards) == (directory, shards))
             };
             let same = born.cluster == init.cluster && init.members.iter().all(is_known);
-            return if same { Ok(Outcome::Unchanged) } else { Err(self.born_already(&born)) };
+            return if same { Ok(Outcome::Unchanged) } else { Err(self.already_initialized(&born)) };
         }
         let members = init.members.iter().map(|member| (member.id, member.directory, member.shards));
         let sound = (1..=NODES_MAX).contains(&members.len())
@@ -35,10 +35,10 @@ impl Metadata {
         self.next_producer = init.next_producer.0;
         self.next_replica = init.next_replica.0;
         let tables = self.tables_mut();
-        tables.birth = Some(Birth { cluster: init.cluster, time: init.time });
-        tables.nodes = Arc::new(init.members.iter().map(Node::born).collect());
+        tables.identity = Some(ClusterIdentity { cluster: init.cluster, time: init.time });
+        tables.nodes = Arc::new(init.members.iter().map(Node::from_member).collect());
         tables.features = init.features;
-        Ok(Outcome::Born)
+        Ok(Outcome::Initialized)
     }
 
     pub(super) fn announce(&mut self, said: &Announcement) -> Result<Outcome> {
@@ -116,7 +116,7 @@ impl Metadata {
         Outcome::Node
     }
 
-    fn born_already(&self, born: &Birth) -> Error {
+    fn already_initialized(&self, born: &ClusterIdentity) -> Error {
         let nodes = self.tables.nodes.iter();
         let nodes =
             nodes.map(|node| format!("{} with {} shards in {}", node.id, node.shards, node.directory));

@@ -5,7 +5,7 @@
 use super::reassignments::IdAllocator;
 use super::{Metadata, Outcome, ids_used_up, invalid};
 use crate::metadata::node::{Member, Node};
-use crate::metadata::topic::{FirstReplicas, Partition, Topic};
+use crate::metadata::topic::{InitialReplicas, Partition, Topic};
 use flumen_model::{Code, Error, NodeId, RaftGroupId, Result, ShardId, TopicId};
 use flumen_replication::ReplicaId;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 /// A partition that had its only replica on a lost disk begins again with nothing. Clients refuse a leader epoch below one that
 /// they know, so its terms begin that much higher.
-const EPOCHS_OF_A_LIFE: u32 = 1 << 20;
+const EPOCHS_PER_INCARNATION: u32 = 1 << 20;
 
 impl Metadata {
     pub(super) fn replace_node(&mut self, new: &Member) -> Result<Outcome> {
@@ -144,7 +144,7 @@ fn replace_replica(partition: &mut Partition, new: &Member, giver: &mut IdAlloca
 
 /// Has a partition begin with nothing, on the one replica that it has.
 pub(super) fn begin_again(partition: &mut Partition) {
-    partition.born = FirstReplicas { lowest: partition.replicas[0].id, count: 1 };
-    partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_OF_A_LIFE);
+    partition.initial_replicas = InitialReplicas { lowest: partition.replicas[0].id, count: 1 };
+    partition.leader_epoch_base = partition.leader_epoch_base.saturating_add(EPOCHS_PER_INCARNATION);
     partition.reassignment = None;
 }

@@ -4,7 +4,7 @@ use super::Head;
 use crate::metadata::command::FIRST_DATA_REPLICA;
 use crate::metadata::node::{Member, Node, are_members, is_sound};
 use crate::metadata::topic::{Replica, Tombstone, Topic};
-use crate::metadata::view::{Birth, Tables};
+use crate::metadata::view::{ClusterIdentity, Tables};
 use crate::metadata::{FEATURE_REASSIGNMENTS, Metadata};
 use flumen_model::node::limits::{NODES_MAX, REPLICAS_MAX};
 use flumen_model::{NodeId, RaftGroupId, ShardId, UnixMillis};
@@ -26,7 +26,7 @@ pub(super) struct Restoring {
 pub(super) fn alone(head: &Head) -> Vec<Node> {
     let directory = Uuid::from_bytes(head.directory);
     let member = Member { id: NodeId::FIRST, directory, shards: head.shards.get(), batch_bytes_max: 0 };
-    (member.shards > 0).then(|| Node::born(&member)).into_iter().collect()
+    (member.shards > 0).then(|| Node::from_member(&member)).into_iter().collect()
 }
 
 impl Restoring {
@@ -44,7 +44,8 @@ impl Restoring {
         {
             return Err("its nodes cannot be");
         }
-        let birth = Birth { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.born.get()) };
+        let birth =
+            ClusterIdentity { cluster: Uuid::from_bytes(head.cluster), time: UnixMillis(head.created.get()) };
         let state = Metadata {
             applied: head.applied.get(),
             next_raft_group: head.next_raft_group.get(),
@@ -54,7 +55,7 @@ impl Restoring {
         };
         let tables = Tables {
             version: head.version.get(),
-            birth: (!nodes.is_empty()).then_some(birth),
+            identity: (!nodes.is_empty()).then_some(birth),
             features: head.features.get(),
             nodes: Arc::new(nodes),
             ..Tables::default()
@@ -109,8 +110,9 @@ impl Restoring {
     pub(super) fn topic(&mut self, topic: Topic) -> Checked<()> {
         for partition in &topic.partitions {
             let given = |id: ReplicaId| (FIRST_DATA_REPLICA.0..self.state.next_replica).contains(&id.0);
-            let born = (1..=REPLICAS_MAX).contains(&partition.born.count.into());
-            let mut ids = partition.stored().map(|replica| replica.id).chain(partition.born.ids());
+            let born = (1..=REPLICAS_MAX).contains(&partition.initial_replicas.count.into());
+            let mut ids =
+                partition.stored().map(|replica| replica.id).chain(partition.initial_replicas.ids());
             if !born || !ids.all(given) {
                 return Err("a partition has a replica that was never given");
             }
@@ -147,7 +149,7 @@ impl Restoring {
 
     pub(super) fn finish(self) -> Checked<Metadata> {
         let Restoring { mut state, tables, .. } = self;
-        let sound = match tables.birth {
+        let sound = match tables.identity {
             Some(_) => {
                 state.next_raft_group >= RaftGroupId::FIRST_DATA.0
                     && state.next_producer >= 0

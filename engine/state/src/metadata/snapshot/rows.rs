@@ -4,7 +4,9 @@ use crate::metadata::factor::ReplicationFactor;
 use crate::metadata::flat::{Reader, put_count, put_fixed, put_list, put_string};
 use crate::metadata::node::read_flag;
 use crate::metadata::reshape::{put_place, read_place};
-use crate::metadata::topic::{FirstReplicas, Move, Partition, Replica, Replicas, Tombstone, Topic, Unpurged};
+use crate::metadata::topic::{
+    InitialReplicas, Move, Partition, Replica, Replicas, Tombstone, Topic, Unpurged,
+};
 use bytes::{BufMut, BytesMut};
 use flumen_model::node::limits::TOPIC_PARTITIONS_MAX;
 use flumen_model::node::topic::{TopicName, TopicSettings};
@@ -48,12 +50,13 @@ pub(super) fn put_topic(out: &mut BytesMut, topic: &Topic, version: u16) {
         let row = PartitionRow {
             raft_group: partition.raft_group.0.into(),
             leader_epoch_base: partition.leader_epoch_base.into(),
-            shard_or_first: if version > 1 { partition.born.count } else { partition.shard().0 }.into(),
+            shard_or_first: if version > 1 { partition.initial_replicas.count } else { partition.shard().0 }
+                .into(),
             replicas: (partition.replicas.len() as u16).into(),
         };
         put_fixed(out, &row);
         if version > 1 {
-            out.put_u64_le(partition.born.lowest.0);
+            out.put_u64_le(partition.initial_replicas.lowest.0);
         }
         for replica in &partition.replicas {
             out.put_u64_le(replica.id.0);
@@ -138,8 +141,8 @@ fn read_partition(
     let replicas: Replicas = (0..row.replicas.get()).map(|_| replica(reader)).collect::<Result<_>>()?;
     let alone = replicas.first().map_or(ReplicaId::NONE, |replica| replica.id);
     let born = match lowest {
-        Some(lowest) => FirstReplicas { lowest, count: shard_or_first },
-        None => FirstReplicas { lowest: alone, count: 1 },
+        Some(lowest) => InitialReplicas { lowest, count: shard_or_first },
+        None => InitialReplicas { lowest: alone, count: 1 },
     };
     let (is_single, reassignment, retired) = match version {
         1 | 2 => (replication.is_single(), None, Vec::new()),
@@ -149,7 +152,7 @@ fn read_partition(
         number: PartitionNumber(number),
         raft_group: RaftGroupId(row.raft_group.get()),
         replicas,
-        born,
+        initial_replicas: born,
         leader_epoch_base: row.leader_epoch_base.get(),
         is_single,
         reassignment,

@@ -38,7 +38,7 @@ pub(super) fn announcement(id: u32) -> Announcement {
 impl Group {
     pub(super) fn cluster(nodes: u32, shards: u16) -> Group {
         let mut raft_group = Group { machine: Metadata::new(), index: 0 };
-        assert_eq!(raft_group.run(birth(members(nodes, shards))), Outcome::Born);
+        assert_eq!(raft_group.run(birth(members(nodes, shards))), Outcome::Initialized);
         raft_group
     }
 

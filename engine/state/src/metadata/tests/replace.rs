@@ -72,8 +72,8 @@ fn each_lost_replica_gets_a_new_one_that_joins_those_that_are_there() {
         before.partitions.iter().flat_map(|one| &one.replicas).map(|one| one.id).collect();
     for (old, new) in before.partitions.iter().zip(&after.partitions) {
         assert_eq!(
-            (old.born, new.leader_epoch_base),
-            (new.born, 0),
+            (old.initial_replicas, new.leader_epoch_base),
+            (new.initial_replicas, 0),
             "whoever makes it late begins as the first ones did"
         );
         for (old, new) in old.replicas.iter().zip(&new.replicas) {
@@ -107,7 +107,11 @@ fn a_partition_without_another_replica_begins_again_behind_all_epochs_that_it_ha
         let replica = new.replicas[0];
         match replica.node {
             NodeId(2) => {
-                assert_eq!(new.born.ids().collect::<Vec<_>>(), [replica.id], "nobody has anything for it");
+                assert_eq!(
+                    new.initial_replicas.ids().collect::<Vec<_>>(),
+                    [replica.id],
+                    "nobody has anything for it"
+                );
                 assert!(new.leader_epoch_base > 1_000_000, "{}", new.leader_epoch_base);
             }
             _ => assert_eq!(old, new),

@@ -1,7 +1,7 @@
 //! Crashes on the way of a run, and logs that take another turn behind it.
 
 use super::*;
-use crate::shard_log::Image;
+use crate::shard_log::SnapshotState;
 use flumen_io::mem::{Aim, DiskOp};
 use flumen_model::Code;
 
@@ -63,7 +63,7 @@ fn a_crash_behind_the_data_and_before_their_reference_frees_the_blocks_again() {
 fn a_reference_is_never_durable_before_the_name_of_its_file() {
     for seed in 0..8 {
         let world = MemWorld::new();
-        life(&world, seed, |backend| async move {
+        incarnation(&world, seed, |backend| async move {
             let rig = Rig::warm(&backend, birth()).await;
             rig.produce(1, 2..PER_SEGMENT + 1).await;
             let before = rig.bypassed();
@@ -77,13 +77,13 @@ fn a_reference_is_never_durable_before_the_name_of_its_file() {
 #[test]
 fn a_restart_reads_back_what_is_referred_to_and_not_committed() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..6).await;
         rig.checkpoint().await;
         assert!(rig.bypassed() > 4 * 24_000);
     });
-    life(&world, 2, |backend| async move {
+    incarnation(&world, 2, |backend| async move {
         let rig = Rig::again(&backend).await;
         assert!(rig.open == (2..6).map(|offset| large(1, offset)).collect::<Vec<_>>());
         assert_eq!(rig.log.high_watermark(), Offset(2));
@@ -96,7 +96,7 @@ fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable()
     let (mut old, mut new) = (0, 0);
     for micros in (0..400).step_by(20) {
         let world = MemWorld::new();
-        life(&world, micros, move |backend| async move {
+        incarnation(&world, micros, move |backend| async move {
             let rig = Rig::warm(&backend, one_of_three()).await;
             rig.append(1, 2..6).await;
             backend.sleep(Duration::from_secs(1)).await;
@@ -119,7 +119,7 @@ fn a_tail_that_is_being_replaced_stays_whole_until_the_new_entries_are_durable()
 #[test]
 fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_gone() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.append(1, 2..8).await;
         let before = backend.world().read_range(file_of(0), 70_000..200_000).expect("there");
@@ -137,12 +137,12 @@ fn a_truncation_closes_the_file_and_what_it_replaced_is_no_damage_when_that_is_g
 #[test]
 fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.produce(1, 2..4).await;
         rig.send(1, (4..8).map(|offset| large(1, offset)).collect());
         let point = Point { index: Index(41), term: Term(3), ..one_of_three() };
-        let image = Image { next_offset: Offset(40), ..Image::default() };
+        let image = SnapshotState { next_offset: Offset(40), ..SnapshotState::default() };
         let write = Write { point: Some(point), must_sync: true, ..Write::default() };
         rig.shard.install(&rig.log, 99, &write, image, &Quiet).await.expect("space");
         rig.shard.written().await;
@@ -160,7 +160,7 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
 #[test]
 fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let before = rig.bypassed();
         // As on a filesystem whose reservations promise nothing.
@@ -178,7 +178,7 @@ fn a_run_that_finds_the_disk_full_goes_through_the_journal() {
 #[test]
 fn after_a_run_that_the_device_has_failed_nothing_more_is_acked() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, birth()).await;
         let small = rig.shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         backend.sleep(Duration::from_secs(1)).await;

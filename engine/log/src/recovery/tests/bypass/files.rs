@@ -9,7 +9,7 @@ fn spares(world: &MemWorld) -> usize {
 #[test]
 fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.produce(1, 2..4).await;
         rig.append(1, 4..6).await;
@@ -20,7 +20,7 @@ fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
         assert!(is_there(&backend.world(), 0), "4 and 5 are nowhere else");
     });
     comes_back(&world, 4, &bytes_of(1, 4..6));
-    life(&world, 2, |backend| async move {
+    incarnation(&world, 2, |backend| async move {
         let rig = Rig::again(&backend).await;
         rig.segments().trim(&backend, Offset(4)).await.expect("deletes");
         rig.stored(4).await;
@@ -33,11 +33,11 @@ fn a_file_that_the_log_start_has_passed_stays_until_nothing_refers_to_it() {
 #[test]
 fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_reference_needs() {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move {
+    incarnation(&world, 1, |backend| async move {
         Rig::warm(&backend, birth()).await.produce(1, 2..2 * PER_SEGMENT).await;
     });
     for (seed, segment_bytes) in [(2, 100_000), (3, 10 << 20), (4, 700_000)] {
-        life(&world, seed, move |backend| async move {
+        incarnation(&world, seed, move |backend| async move {
             let limits = Limits { segment_bytes, ..Limits::simulation() };
             let rig = Rig::of(&backend, ShardLogSpec { limits, ..spec() }, None).await;
             assert!(rig.stored(0).await == bytes_of(1, 0..2 * PER_SEGMENT), "segments of {segment_bytes}");
@@ -51,7 +51,7 @@ fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_referenc
 /// Batches 0 to 7, of which the middle of the one at `offset` has rotted.
 fn rotten(start: Point, offset: u64) -> MemWorld {
     let world = MemWorld::new();
-    life(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
+    incarnation(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
     world.corrupt(file_of(0), bytes_of(1, 0..offset).len() as u64 + 15_000, 1).expect("there");
     world
 }
@@ -61,7 +61,7 @@ fn rot_under_a_reference_is_damage_of_that_batch_and_those_around_it_stay() {
     for offset in [4, 7] {
         let world = rotten(birth(), offset);
         for seed in [2, 3] {
-            life(&world, seed, move |backend| async move {
+            incarnation(&world, seed, move |backend| async move {
                 let found = inspect(&backend, spec(), &mut Quiet).await.expect("it opens").unread;
                 assert_eq!(
                     (&found[&RAFT_GROUP].file, found[&RAFT_GROUP].from),
@@ -129,7 +129,7 @@ async fn with_spares(backend: &MemBackend) -> Rig {
 fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back() {
     for seed in 0..4 {
         let world = MemWorld::new();
-        life(&world, seed, |backend| async move {
+        incarnation(&world, seed, |backend| async move {
             let rig = with_spares(&backend).await;
             rig.produce(1, 2 * PER_SEGMENT + 2..3 * PER_SEGMENT + 3).await;
             let file = backend.world().read_file(file_of(3 * PER_SEGMENT)).expect("there");
@@ -138,7 +138,7 @@ fn an_expired_file_is_used_again_and_nothing_of_its_old_records_ever_comes_back(
                     && file[500_000..1_000_000] == bytes_of(1, 0..PER_SEGMENT)[500_000..1_000_000]
             );
         });
-        life(&world, 5, |backend| async move {
+        incarnation(&world, 5, |backend| async move {
             let rig = Rig::again(&backend).await;
             rig.shard.check_disk_space().await.expect("it is seen");
             rig.segments().trim(&backend, rig.log.log_start()).await.expect("deletes");

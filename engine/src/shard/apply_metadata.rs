@@ -25,11 +25,11 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Messages with entries under way to one follower.
 const MESSAGES_IN_FLIGHT_MAX: usize = 8;
 /// A new group may need other nodes to get a leader. Whoever waits for it waits no longer than this.
-const LED_WITHIN: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where every group's log begins, the same on all its first replicas. Never at zero: a log from zero cannot take in another
 /// replica. Only those that come later begin at zero, and take over a point of the others.
-pub(super) fn birth_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_base: u32) -> Point {
+pub(super) fn initial_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_base: u32) -> Point {
     Point { index: Index(1), term: Term(epoch_base + 1), conf: Conf::of_voters(replicas) }
 }
 
@@ -40,7 +40,7 @@ fn is_led_elsewhere<B: IoBackend>(partition: &Partition<B>) -> bool {
 }
 
 /// A group to make.
-pub(super) struct Birth {
+pub(super) struct NewReplica {
     pub(super) raft_group: RaftGroupId,
     pub(super) topic: TopicId,
     pub(super) number: PartitionNumber,
@@ -54,7 +54,7 @@ pub(super) struct Birth {
     is_first: bool,
 }
 
-impl Birth {
+impl NewReplica {
     /// Whether it is a new replica of a group that had others before.
     pub(super) fn joins(&self) -> bool {
         !self.is_first && self.lost.is_none()
@@ -68,11 +68,11 @@ impl<B: IoBackend> Shard<B> {
     /// # Errors
     /// [`Code::Closed`] when the shard ends meanwhile. [`Code::Corrupt`], and nothing is let go of, when a node that is alone has
     /// a group that its metadata have yet to make: their newest part is lost, and ids would be given twice.
-    pub async fn follow(self: &Rc<Self>, view: MetadataView) -> Result<()> {
+    pub async fn apply_metadata(self: &Rc<Self>, view: MetadataView) -> Result<()> {
         self.take_on_finalized(&view).await?;
         // Only what has changed is looked at: else many topics would take the square of their number to make.
         let (before, mut wanted, mut fresh) = (self.view(), BTreeSet::new(), Vec::new());
-        view.topics_unlike(&before).for_each(|topic| self.follow_topic(topic, &mut wanted, &mut fresh));
+        view.topics_unlike(&before).for_each(|topic| self.apply_topic(topic, &mut wanted, &mut fresh));
         let mut gone = match self.has_view.get() {
             true => {
                 let placed = before.topics_unlike(&view).flat_map(|topic| &topic.partitions);
@@ -90,24 +90,24 @@ impl<B: IoBackend> Shard<B> {
         self.keep_unknown_partitions(&unknown, view.is_cluster())?;
         *self.view.borrow_mut() = view;
         for partition in gone {
-            self.let_go(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
+            self.remove_partition(&partition, &Error::new(Code::UnknownTopic, "the topic was deleted"));
             self.retiring.borrow_mut().entry(partition.topic()).or_default().push(partition.log.clone());
         }
         self.retire(&retired).await?;
         // What comes after a loss is told by the ids of the replicas that were born before.
-        fresh.sort_unstable_by_key(|birth| birth.replica);
+        fresh.sort_unstable_by_key(|new_replica| new_replica.replica);
         self.make_way(&fresh).await?;
         self.create_all(fresh).await?;
         if self.has_view.replace(true) {
             return Ok(());
         }
-        self.learn_times();
+        self.backfill_timestamps();
         // Recovered partitions too: until one leads in its own term, acked records may not be readable yet.
-        self.wait_led(&self.partitions(), self.backend.now()).await
+        self.wait_for_leaders(&self.partitions(), self.backend.now()).await
     }
 
     /// Brings a topic's groups here up to date, notes them as wanted, and those that are to be made as fresh.
-    fn follow_topic(&self, topic: &Topic, wanted: &mut BTreeSet<RaftGroupId>, fresh: &mut Vec<Birth>) {
+    fn apply_topic(&self, topic: &Topic, wanted: &mut BTreeSet<RaftGroupId>, fresh: &mut Vec<NewReplica>) {
         let settings = Rc::new(self.settings_of(topic));
         self.warn_of_capped_min_insync(topic, &settings);
         for partition in &topic.partitions {
@@ -120,23 +120,23 @@ impl<B: IoBackend> Shard<B> {
                 continue;
             }
             let (settings, replicas) = (settings.clone(), partition.replicas.clone());
-            let is_born = partition.born.ids().any(|first| first == replica);
-            let is_first = is_born && partition.leader_epoch_base == 0;
+            let is_initial = partition.initial_replicas.ids().any(|first| first == replica);
+            let is_first = is_initial && partition.leader_epoch_base == 0;
             match self.partitions.borrow().get(&raft_group) {
                 Some(known) if known.log.state().replica >= replica || is_first => {
                     known.set_settings(settings);
                     known.set_replicas(replicas);
                 }
                 known => {
-                    let start = match is_born {
-                        true => birth_point(partition.born.ids(), partition.leader_epoch_base),
+                    let start = match is_initial {
+                        true => initial_point(partition.initial_replicas.ids(), partition.leader_epoch_base),
                         false => Point::default(),
                     };
                     // The traces of a group that is here, or comes back while the shard runs, are those of the replica before.
                     let are_its_own = known.is_none() && (is_first || !self.has_view.get());
                     let lost =
                         self.traces.lost(raft_group, replica, !self.has_view.get()).filter(|_| are_its_own);
-                    fresh.push(Birth {
+                    fresh.push(NewReplica {
                         raft_group,
                         topic: topic.id,
                         number,
@@ -164,39 +164,39 @@ impl<B: IoBackend> Shard<B> {
             );
             return Err(Error::new(Code::Corrupt, message));
         }
-        let for_ever =
+        let keep_forever =
             TopicSettings::default().altered([("retention.ms", "-1"), ("retention.bytes", "-1")])?;
-        let for_ever = Rc::new(for_ever);
+        let keep_forever = Rc::new(keep_forever);
         for replica in unknown {
             let (raft_group, topic, partition) =
                 (replica.raft_group().0, replica.topic(), replica.number().0);
             tracing::warn!(group = raft_group, %topic, partition, "the cluster's metadata do not know of a partition that is here: it stays on disk");
-            replica.set_settings(for_ever.clone());
+            replica.set_settings(keep_forever.clone());
             self.unknown_partitions.borrow_mut().insert(replica.raft_group());
         }
         Ok(())
     }
 
     /// Makes groups, a bounded number in flight, and waits until they are led.
-    async fn create_all(&self, fresh: Vec<Birth>) -> Result<()> {
-        const AT_ONCE: usize = 256;
-        let until = self.backend.now().plus(LED_WITHIN);
-        for some in fresh.chunks(AT_ONCE) {
-            while !self.admits(AT_ONCE * 1024) {
+    async fn create_all(&self, fresh: Vec<NewReplica>) -> Result<()> {
+        const CHUNK_SIZE: usize = 256;
+        let until = self.backend.now().plus(LEADER_TIMEOUT);
+        for some in fresh.chunks(CHUNK_SIZE) {
+            while !self.admits(CHUNK_SIZE * 1024) {
                 self.wait_for_capacity().await;
             }
-            let mut made: Vec<_> = some.iter().map(|birth| self.create(birth)).collect();
+            let mut made: Vec<_> = some.iter().map(|new_replica| self.create(new_replica)).collect();
             self.flush();
             // Nobody waits for those that move in.
             made.retain(|one| one.log.state().start != Point::default());
-            self.wait_led(&made, until).await?;
+            self.wait_for_leaders(&made, until).await?;
         }
         Ok(())
     }
 
     /// Waits until this shard serves the groups that nobody else can lead, however long that takes, and until the others have a
     /// leader, but not beyond `until`.
-    async fn wait_led(&self, partitions: &[Rc<Partition<B>>], until: Mono) -> Result<()> {
+    async fn wait_for_leaders(&self, partitions: &[Rc<Partition<B>>], until: Mono) -> Result<()> {
         for partition in partitions {
             while !partition.is_serving() && partition.corruption().is_none() {
                 if self.closing.get() {
@@ -208,8 +208,8 @@ impl<B: IoBackend> Shard<B> {
                 }
                 let (led, left) = (is_led_elsewhere(partition), until.since(self.backend.now()));
                 // In a newer view it may be deleted: then nobody will ever lead it.
-                let is_overtaken = self.inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
-                if led || left.is_zero() || is_overtaken {
+                let has_newer_view = self.inbox.borrow().as_ref().is_some_and(|inbox| !inbox.is_empty());
+                if led || left.is_zero() || has_newer_view {
                     break;
                 }
                 let _ = timeout(&self.backend, left, self.progress.notified()).await;
@@ -218,12 +218,12 @@ impl<B: IoBackend> Shard<B> {
         Ok(())
     }
 
-    fn create(&self, birth: &Birth) -> Rc<Partition<B>> {
-        let Birth { raft_group, topic, number, replica, .. } = *birth;
-        let start = birth.start.clone();
-        let (log, driver) = match birth.lost {
+    fn create(&self, new_replica: &NewReplica) -> Rc<Partition<B>> {
+        let NewReplica { raft_group, topic, number, replica, .. } = *new_replica;
+        let start = new_replica.start.clone();
+        let (log, driver) = match new_replica.lost {
             None => {
-                let (log, driver) = self.birth(raft_group, topic, number, replica, start);
+                let (log, driver) = self.create_raft_replica(raft_group, topic, number, replica, start);
                 (log, Some(driver))
             }
             Some(lost) => {
@@ -233,16 +233,16 @@ impl<B: IoBackend> Shard<B> {
             }
         };
         let machine = PartitionState::new(self.limits.producers_per_partition_max);
-        let partition = Rc::new(Partition::new(log, driver, machine, birth.settings.clone()));
-        partition.set_replicas(birth.replicas.clone());
-        self.partitions.borrow_mut().insert(birth.raft_group, partition.clone());
+        let partition = Rc::new(Partition::new(log, driver, machine, new_replica.settings.clone()));
+        partition.set_replicas(new_replica.replicas.clone());
+        self.partitions.borrow_mut().insert(new_replica.raft_group, partition.clone());
         self.refresh_role(&*partition, false);
         self.mark_dirty(&*partition);
         partition
     }
 
     /// The log and the driver of a new group, or of a new replica.
-    pub(super) fn birth(
+    pub(super) fn create_raft_replica(
         &self,
         raft_group: RaftGroupId,
         topic: TopicId,
@@ -251,16 +251,22 @@ impl<B: IoBackend> Shard<B> {
         start: Point,
     ) -> (Rc<RaftGroupLog<B>>, Driver) {
         let log = self.log.create_raft_group(raft_group, topic, number, replica, start.clone());
-        let restored = if start == Point::default() { Restored::joining() } else { Restored::birth(start) };
-        (log, self.drive(raft_group, replica, restored))
+        let restored =
+            if start == Point::default() { Restored::joining() } else { Restored::bootstrap(start) };
+        (log, self.new_driver(raft_group, replica, restored))
     }
 
     /// A driver at work. A sole voter campaigns at once, leads as soon as its term is durable, and needs no time unless others learn.
-    pub(super) fn drive(&self, raft_group: RaftGroupId, replica: ReplicaId, restored: Restored) -> Driver {
+    pub(super) fn new_driver(
+        &self,
+        raft_group: RaftGroupId,
+        replica: ReplicaId,
+        restored: Restored,
+    ) -> Driver {
         let conf = &restored.start.conf;
         let place = conf.voters.iter().position(|voter| *voter == replica).unwrap_or(conf.voters.len());
-        let is_newborn = restored.hard_state.term == restored.start.term && restored.entries.is_empty();
-        let leads_first = is_newborn && conf.voters.first() == Some(&replica);
+        let is_fresh = restored.hard_state.term == restored.start.term && restored.entries.is_empty();
+        let leads_first = is_fresh && conf.voters.first() == Some(&replica);
         let config = Config {
             rank: place as u32,
             message_bytes_max: MESSAGE_BYTES_MAX,
@@ -281,32 +287,32 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Looks, in the background, at what earlier versions stored without a time: until then it is never deleted by age.
-    fn learn_times(self: &Rc<Self>) {
-        let mut untold = self.partitions();
-        untold.retain(|partition| {
+    fn backfill_timestamps(self: &Rc<Self>) {
+        let mut untimed = self.partitions();
+        untimed.retain(|partition| {
             partition.corruption().is_none()
                 && partition.log.segments().is_some_and(|segments| segments.has_untold_times())
         });
-        if untold.is_empty() {
+        if untimed.is_empty() {
             return;
         }
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            for partition in untold.iter().filter(|partition| !partition.closed.get()) {
-                if let Err(error) = this.learn_times_of(partition).await {
+            for partition in untimed.iter().filter(|partition| !partition.closed.get()) {
+                if let Err(error) = this.backfill_timestamps_of(partition).await {
                     tracing::warn!(group = partition.raft_group().0, %error, "old records have no time until the next start");
                 }
             }
         }));
     }
 
-    async fn learn_times_of(&self, partition: &Rc<Partition<B>>) -> Result<()> {
+    async fn backfill_timestamps_of(&self, partition: &Rc<Partition<B>>) -> Result<()> {
         let Some(segments) = partition.log.segments().filter(|_| !self.closing.get()) else { return Ok(()) };
         segments.learn_times(&self.backend, self.log.budget()).await?;
         self.log.checkpoint(&partition.log, self).await
     }
 
-    pub(super) fn let_go(&self, partition: &Partition<B>, why: &Error) {
+    pub(super) fn remove_partition(&self, partition: &Partition<B>, why: &Error) {
         self.partitions.borrow_mut().remove(&partition.raft_group());
         self.log.remove_raft_group(partition.raft_group());
         self.copies.forget(partition.raft_group());

@@ -4,16 +4,16 @@ use super::histories::small_files;
 use super::*;
 use crate::frames;
 use crate::journal::{Frame, FrameKind, ScanVisitor, ScannedFrame};
-use crate::shard_log::Image;
+use crate::shard_log::SnapshotState;
 use crate::superblock::Feature;
 use flumen_io::mem::DiskOp;
 use flumen_model::{Code, Lsn};
 
 /// What a leader of term 3 says when it begins a follower's log behind this index; all before it were records.
-fn snapshot(index: u64) -> (Write, Image) {
+fn snapshot(index: u64) -> (Write, SnapshotState) {
     let point = Point { index: Index(index), term: Term(3), ..one_of_three() };
     let hard_state = HardState { term: Term(3), vote: ReplicaId(8), commit: Index(index) };
-    let image = Image {
+    let image = SnapshotState {
         log_start: Offset(4),
         next_offset: Offset(index - 1),
         epochs: vec![(Term(1), Offset(0)), (Term(3), Offset(index - 3))],
@@ -229,7 +229,7 @@ fn an_install_that_a_crash_cuts_off_leaves_the_log_from_before_whole_or_the_new_
             drop(backend.spawn(async move { running.run_writer(Rc::new(Quiet)).await }));
             let (ready, image) = snapshot(40);
             // Three parts of it go ahead.
-            let image = Image { machine: vec![7; 1_800_000].into(), ..image };
+            let image = SnapshotState { machine: vec![7; 1_800_000].into(), ..image };
             let raft_group = log.raft_group(RAFT_GROUP).expect("it is there");
             log.install(&raft_group, 1, &ready, image, &Quiet).await.expect("space");
             backend.sleep(Duration::from_millis(20)).await;

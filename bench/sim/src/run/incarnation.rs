@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// No life is longer, in simulated time: whoever hangs is seen.
-const LIFE_MAX: Duration = Duration::from_secs(1800);
+const INCARNATION_MAX: Duration = Duration::from_secs(1800);
 /// A node is ready within this time when nothing keeps it.
 const READY_WITHIN: Duration = Duration::from_secs(120);
 /// A node that is told to end looks up so late, and has closed its connections then.
@@ -41,7 +41,7 @@ pub(super) enum Kill {
 
 /// What a life is like.
 #[derive(Clone, Debug)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) number: u64,
     /// Without faults; everything heals.
     pub(super) last: bool,
@@ -114,9 +114,16 @@ fn config(plan: &Plan) -> NodeConfig {
 }
 
 /// Lives it.
-pub(super) fn live(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, crew: &Crew) -> End {
-    let mut machine = MemMachine::new(world.clone(), life.seed).stop_after(LIFE_MAX).poll_budget(POLLS_MAX);
-    machine = match life.kill.clone() {
+pub(super) fn run_incarnation(
+    plan: &Plan,
+    incarnation: &Incarnation,
+    world: &MemWorld,
+    shared: &Shared,
+    crew: &Crew,
+) -> End {
+    let mut machine =
+        MemMachine::new(world.clone(), incarnation.seed).stop_after(INCARNATION_MAX).poll_budget(POLLS_MAX);
+    machine = match incarnation.kill.clone() {
         Some(Kill::Polls(polls)) => machine.stop_after_polls(polls),
         Some(Kill::Change(aim)) => machine.stop_at_change(aim),
         None => machine,
@@ -126,15 +133,16 @@ pub(super) fn live(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, 
     let mut all: Vec<Main<MemBackend>> =
         mains(&mut machine, plan.cores, config(plan), seen.clone(), handle.clone());
     let (mine, seen_by, crew, bytes_read) = (shared.clone(), seen.clone(), crew.clone(), world.bytes_read());
-    let (stop_handle, lived) = (handle.clone(), life.clone());
+    let (stop_handle, lived) = (handle.clone(), incarnation.clone());
     all.push(Box::new(move |backend| {
         Box::pin(async move {
-            let life = lived;
-            let at_peace = Rc::new(Cell::new(life.last));
-            if life.under_load {
+            let incarnation = lived;
+            let at_peace = Rc::new(Cell::new(incarnation.last));
+            if incarnation.under_load {
                 drop(backend.spawn(end_under_load(backend.clone(), mine.clone(), stop_handle)));
             }
-            let conductor = Conductor { shared: mine, seen: seen_by, crew, life, bytes_read, at_peace };
+            let conductor =
+                Conductor { shared: mine, seen: seen_by, crew, incarnation, bytes_read, at_peace };
             conductor.conduct(&backend).await;
             handle.stop();
         })
@@ -143,26 +151,26 @@ pub(super) fn live(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, 
     if let Err(error) = machine.run(all) {
         shared.report(Promise::NodeServes, format!("the machine: {error}"));
     }
-    judge(plan, life, world, shared, &seen)
+    judge(plan, incarnation, world, shared, &seen)
 }
 
 /// What the end of a life says.
-fn judge(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, seen: &Seen) -> End {
+fn judge(plan: &Plan, incarnation: &Incarnation, world: &MemWorld, shared: &Shared, seen: &Seen) -> End {
     let report = world.last_run().expect("it has just run");
     let stopped = report.outcome == Outcome::Stopped;
-    let killed = stopped && report.elapsed < LIFE_MAX;
-    let aimed = killed && matches!(life.kill, Some(Kill::Change(_)));
+    let killed = stopped && report.elapsed < INCARNATION_MAX;
+    let aimed = killed && matches!(incarnation.kill, Some(Kill::Change(_)));
     shared.count("kills soon after a change of the disk", u64::from(aimed));
     let failed = seen.failed.get().cloned();
     let served = seen.ready.get().is_some();
     if let Some(error) = &failed {
         shared.count(&format!("node ended by itself: {:?}", error.code), 1);
-        if !may_fail(plan, life, error) {
-            let what = format!("the node failed in life {}: {:?} {error}", life.number, error.code);
+        if !may_fail(plan, incarnation, error) {
+            let what = format!("the node failed in life {}: {:?} {error}", incarnation.number, error.code);
             shared.report(Promise::NodeServes, what);
         }
     } else if stopped && !killed {
-        let what = format!("life {} did not end within {LIFE_MAX:?}", life.number);
+        let what = format!("life {} did not end within {INCARNATION_MAX:?}", incarnation.number);
         shared.report(Promise::Heals, what);
     }
     let in_recovery = killed && !served;
@@ -173,10 +181,10 @@ fn judge(plan: &Plan, life: &Life, world: &MemWorld, shared: &Shared, seen: &See
 }
 
 /// Whether a node may give up: its disk failed it, or its directory is damaged and it says so.
-fn may_fail(plan: &Plan, life: &Life, error: &Error) -> bool {
+fn may_fail(plan: &Plan, incarnation: &Incarnation, error: &Error) -> bool {
     match plan.has_corruption() {
         true => matches!(error.code, Code::Corrupt | Code::LogFailed | Code::InvalidRequest),
-        false => plan.may_fail() && !life.last,
+        false => plan.may_fail() && !incarnation.last,
     }
 }
 
@@ -185,7 +193,7 @@ struct Conductor {
     shared: Shared,
     seen: Arc<Seen>,
     crew: Crew,
-    life: Life,
+    incarnation: Incarnation,
     /// What was read from the disk before this life.
     bytes_read: u64,
     /// No fault is left.
@@ -200,11 +208,14 @@ impl Conductor {
         }
         drop(backend.spawn(watch(backend.clone(), self.shared.clone(), self.seen.clone())));
         self.verify(backend, true).await;
-        if self.life.peace {
+        if self.incarnation.peace {
             drop(backend.spawn(end_faults(backend.clone(), self.shared.clone(), self.at_peace.clone())));
         }
-        let heals = self.life.last || self.life.peace;
-        let left = self.crew.work(backend, &self.shared, self.life.number, self.life.leave, heals).await;
+        let heals = self.incarnation.last || self.incarnation.peace;
+        let left = self
+            .crew
+            .work(backend, &self.shared, self.incarnation.number, self.incarnation.leave, heals)
+            .await;
         if self.at_peace.get() && !self.shared.is_over() {
             self.heal(backend, left).await;
         }
@@ -222,7 +233,7 @@ impl Conductor {
         backend.sleep(MEMORY_FLUSHED_WITHIN).await;
         self.verify(backend, false).await;
         let corrupt = self.shared.lock().plan.has_corruption();
-        if self.life.last && !corrupt && !self.shared.is_over() {
+        if self.incarnation.last && !corrupt && !self.shared.is_over() {
             leftovers::are_deleted(backend, &self.shared).await;
         }
     }
@@ -251,7 +262,7 @@ impl Conductor {
         let bytes_read = backend.world().bytes_read() - self.bytes_read;
         let mut sim = self.shared.lock();
         let journal_bytes = journal_bytes(backend).max(sim.plan.journal_bytes * u64::from(sim.plan.shards));
-        let unhindered = sim.plan.is_unhindered() || self.life.last;
+        let unhindered = sim.plan.is_unhindered() || self.incarnation.last;
         sim.stats.most("percent of the journals read in a recovery", bytes_read * 100 / journal_bytes);
         if unhindered {
             sim.stats.most("milliseconds of an unhindered recovery", took.as_millis() as u64);
@@ -306,7 +317,7 @@ async fn end_under_load(backend: MemBackend, shared: Shared, handle: Arc<Handle>
     shared.count("nodes that were told to end under load", 1);
     handle.stop();
     backend.sleep(ENDS_WITHIN).await;
-    shared.end_life();
+    shared.end_incarnation();
 }
 
 /// Ends all faults in the middle of a life.
@@ -324,7 +335,7 @@ async fn watch(backend: MemBackend, shared: Shared, seen: Arc<Seen>) {
         let now = backend.now().0;
         seen.gone_at.store(now, Ordering::Relaxed);
         match seen.failed.get() {
-            Some(_) => shared.end_life(),
+            Some(_) => shared.end_incarnation(),
             None => seen.at.store(now, Ordering::Relaxed),
         }
         backend.sleep(Duration::from_millis(100)).await;
