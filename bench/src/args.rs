@@ -10,7 +10,7 @@ use std::time::Duration;
 pub struct BenchArgs {
     /// What to measure.
     #[command(subcommand)]
-    pub verb: Verb,
+    pub verb: BenchCommand,
     /// How to run and where the report goes.
     #[command(flatten)]
     pub common: Common,
@@ -70,7 +70,7 @@ impl Common {
 
 /// What to measure.
 #[derive(Subcommand, Clone, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub enum BenchCommand {
     /// The least that round trips, durable writes, acks and streams of bytes cost on this machine.
     Floor {
         /// In their place: long runs of records that are written twice, and once.
@@ -196,7 +196,7 @@ mod tests {
             ["floor --rounds 3 --seconds 0.5 --cpus 1,3-4", "--rounds 3 --seconds 0.5 --cpus 1,3-4 floor"]
         {
             let args = parse(line).unwrap();
-            assert_eq!((args.verb, args.common.rounds), (Verb::Floor { runs: false }, 3));
+            assert_eq!((args.verb, args.common.rounds), (BenchCommand::Floor { runs: false }, 3));
             assert_eq!(args.common.seconds, Duration::from_millis(500));
             assert_eq!(args.common.cpus, CpuList(vec![1, 3, 4]));
         }

@@ -16,10 +16,10 @@ pub mod plan;
 pub mod profile;
 pub mod report;
 mod run;
+pub mod subcommands;
 pub mod subject;
 mod sys;
-pub mod verbs;
 
 pub use args::BenchArgs;
 pub use floor::{BackendEntry, Place};
-pub use run::{World, deliver, run, run_verb};
+pub use run::{World, deliver, run, run_benchmark};

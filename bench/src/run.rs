@@ -1,6 +1,6 @@
 //! From the words of `flumen bench` to its exit code: runs the verb, prints and writes the report.
 
-use crate::args::{BenchArgs, Common, Verb};
+use crate::args::{BenchArgs, BenchCommand, Common};
 use crate::cluster::{self, Members};
 use crate::fault::failed;
 use crate::floor::BackendEntry;
@@ -8,8 +8,8 @@ use crate::growth;
 use crate::plan::{Ground, execute};
 use crate::report::progress::Progress;
 use crate::report::{Document, html, table};
+use crate::subcommands;
 use crate::subject::Nodes;
-use crate::verbs;
 use flumen_model::error::{Code, Error, Result};
 use std::io::{self, Write};
 use std::path::Path;
@@ -52,15 +52,17 @@ fn starts_none() -> Error {
 /// 1 when a claim is missed or there are anomalies, 2 when the run failed; a sentence on standard error says why.
 pub fn run(args: &BenchArgs, world: &World) -> ExitCode {
     let holds = match args.verb {
-        Verb::Cluster { seed, grow: true, .. } => prove(&args.common, seed, cluster::Origin::Alone, world),
-        Verb::Cluster { seed, ref previous, .. } => prove(
+        BenchCommand::Cluster { seed, grow: true, .. } => {
+            prove(&args.common, seed, cluster::Origin::Alone, world)
+        }
+        BenchCommand::Cluster { seed, ref previous, .. } => prove(
             &args.common,
             seed,
             previous.as_deref().map_or(cluster::Origin::Formed, cluster::Origin::Earlier),
             world,
         ),
-        Verb::Growth { gigabytes } => grow(&args.common, gigabytes, world),
-        _ => run_verb(args, world)
+        BenchCommand::Growth { gigabytes } => grow(&args.common, gigabytes, world),
+        _ => run_benchmark(args, world)
             .and_then(|document| deliver(&document, &args.common).map(|()| document.claims_hold())),
     };
     match holds {
@@ -95,10 +97,10 @@ fn grow(common: &Common, gigabytes: u32, world: &World) -> Result<bool> {
 }
 
 /// Runs a verb that measures and returns its document.
-pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
+pub fn run_benchmark(args: &BenchArgs, world: &World) -> Result<Document> {
     let common = match args.verb {
-        Verb::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
-        Verb::Hosts if args.common.host.is_empty() => {
+        BenchCommand::Soak { .. } => Common { rounds: 1, ..args.common.clone() },
+        BenchCommand::Hosts if args.common.host.is_empty() => {
             let host = world.backends.iter().map(|host| host.name().to_owned()).collect();
             Common { host, ..args.common.clone() }
         }
@@ -107,16 +109,18 @@ pub fn run_verb(args: &BenchArgs, world: &World) -> Result<Document> {
     let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
     let ground = Ground::prepare(&common, &world.backends)?;
     let plan = match args.verb {
-        Verb::Floor { runs: false } => verbs::floor::plan(&ground),
-        Verb::Floor { runs: true } => verbs::floor::runs(&ground),
-        Verb::Hosts => verbs::backends::plan(&ground, &common, world.nodes()?)?,
-        Verb::Ack => verbs::ack::plan(&ground, &common, world.nodes()?)?,
-        Verb::Load => verbs::load::plan(&ground, &common, world.nodes()?)?,
-        Verb::Read => verbs::read::plan(&ground, &common, world.nodes()?)?,
-        Verb::Replicated => verbs::replicated::plan(&ground, &common, world.members()?)?,
-        Verb::Restart => verbs::restart::plan(&ground, &common, world.nodes()?)?,
-        Verb::Soak { minutes, rate } => verbs::soak::plan(&ground, &common, world.nodes()?, minutes, rate)?,
-        Verb::Cluster { .. } | Verb::Growth { .. } => {
+        BenchCommand::Floor { runs: false } => subcommands::floor::plan(&ground),
+        BenchCommand::Floor { runs: true } => subcommands::floor::runs(&ground),
+        BenchCommand::Hosts => subcommands::backends::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Ack => subcommands::ack::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Load => subcommands::load::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Read => subcommands::read::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Replicated => subcommands::replicated::plan(&ground, &common, world.members()?)?,
+        BenchCommand::Restart => subcommands::restart::plan(&ground, &common, world.nodes()?)?,
+        BenchCommand::Soak { minutes, rate } => {
+            subcommands::soak::plan(&ground, &common, world.nodes()?, minutes, rate)?
+        }
+        BenchCommand::Cluster { .. } | BenchCommand::Growth { .. } => {
             return Err(Error::new(
                 Code::Unsupported,
                 "bench cluster and bench growth have reports of their own, and no such document",

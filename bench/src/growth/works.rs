@@ -3,9 +3,9 @@
 use super::disk;
 use crate::drive::run_count;
 use crate::fault::failed;
+use crate::subcommands::node::SINGLE;
 use crate::subject::parts::read_to_end;
 use crate::subject::{Load, Node, Nodes, Start};
-use crate::verbs::node::SINGLE;
 use flumen_model::error::Result;
 use std::fs;
 use std::sync::Barrier;

@@ -104,7 +104,7 @@ pub(crate) enum Command {
     // Its own --json and --server would hide the ones above, which mean the same for every verb: `parse` reads
     // `--json FILE` as --json-file, and whoever runs it hands it the node of --server.
     #[command(
-        mut_arg("json", |arg| arg.long(REPORT).help("Write the report as JSON to this file; `--json FILE` is the same")),
+        mut_arg("json", |arg| arg.long(JSON_FILE_FLAG).help("Write the report as JSON to this file; `--json FILE` is the same")),
         mut_arg("server", |arg| arg.long("load").hide(true))
     )]
     Bench(BenchArgs),
@@ -126,22 +126,22 @@ pub(crate) enum Command {
 pub(crate) fn parse(
     args: impl IntoIterator<Item = impl Into<std::ffi::OsString> + Clone>,
 ) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(name_report(args.into_iter().map(Into::into).collect()))
+    Cli::try_parse_from(rewrite_bench_json_flag(args.into_iter().map(Into::into).collect()))
         .map_err(hints::add)
         .and_then(hints::refuse_idle_server)
 }
 
 /// The flag of `bench` for its report as JSON.
-const REPORT: &str = "json-file";
+const JSON_FILE_FLAG: &str = "json-file";
 
 /// In `bench`, a `--json` with a file is the report's file; without one it is the flag of every verb.
-fn name_report(mut args: Vec<OsString>) -> Vec<OsString> {
+fn rewrite_bench_json_flag(mut args: Vec<OsString>) -> Vec<OsString> {
     let Some(bench) = args.iter().skip(1).position(|arg| arg == "bench") else { return args };
     for at in bench + 1..args.len() {
         let Some(text) = args[at].to_str() else { continue };
-        let named = text.strip_prefix("--json=").map(|file| format!("--{REPORT}={file}"));
+        let named = text.strip_prefix("--json=").map(|file| format!("--{JSON_FILE_FLAG}={file}"));
         let file = args.get(at + 1).filter(|next| text == "--json" && is_file(next));
-        if let Some(named) = named.or(file.map(|_| format!("--{REPORT}"))) {
+        if let Some(named) = named.or(file.map(|_| format!("--{JSON_FILE_FLAG}"))) {
             args[at] = named.into();
         }
     }
@@ -150,7 +150,7 @@ fn name_report(mut args: Vec<OsString>) -> Vec<OsString> {
 
 /// Whether an argument of `bench` is a file's name rather than a flag or one of its verbs.
 fn is_file(arg: &OsStr) -> bool {
-    let verbs = BenchArgs::augment_args(clap::Command::new("bench"));
+    let subcommands = BenchArgs::augment_args(clap::Command::new("bench"));
     !arg.as_encoded_bytes().starts_with(b"-")
-        && arg.to_str().is_none_or(|arg| verbs.find_subcommand(arg).is_none())
+        && arg.to_str().is_none_or(|arg| subcommands.find_subcommand(arg).is_none())
 }

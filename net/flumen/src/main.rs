@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod cli;
+mod commands;
 mod config;
 mod exit;
 mod fit;
@@ -12,7 +13,6 @@ mod machine;
 mod print;
 mod quickstart;
 mod start;
-mod verbs;
 
 use cli::Command;
 use cli::node::{ConfigArgs, ShowConfigArgs};
@@ -31,10 +31,10 @@ fn main() -> ExitCode {
     match &cli.command {
         Command::Tune(args) => ExitCode::from(flumen_tuning::run(args, cli.json)),
         Command::Config(args) => show_config(args, cli.json).into(),
-        Command::Bench(args) => verbs::bench(args, cli.node.as_ref(), cli.json),
+        Command::Bench(args) => commands::bench(args, cli.node.as_ref(), cli.json),
         Command::Quickstart(args) => quickstart::run(args, print::OutputFormat::of(cli.json)).into(),
         Command::Start(args) => start_node(&args.config).into(),
-        _ => verbs::run(&cli).into(),
+        _ => commands::run(&cli).into(),
     }
 }
 

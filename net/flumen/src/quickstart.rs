@@ -9,12 +9,12 @@ mod source;
 mod witness;
 
 use crate::cli::node::QuickstartArgs;
+use crate::commands::node_client::NodeClient;
+use crate::commands::status;
 use crate::exit::Exit;
 use crate::logging;
 use crate::print::{self, OutputFormat, progress, units};
 use crate::start::stop_on_signals;
-use crate::verbs::node_client::NodeClient;
-use crate::verbs::status;
 use flumen_model::{Result, ShardId};
 use indicatif::ProgressBar;
 use node::{Node, Topic};

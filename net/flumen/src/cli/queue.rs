@@ -1,7 +1,7 @@
 //! Flags of `flumen queue`.
 
 use super::values::span_ms;
-use crate::verbs::format::Format;
+use crate::commands::format::Format;
 use clap::{Args, Subcommand};
 
 /// `flumen queue …`

@@ -1,7 +1,7 @@
 //! Flags of `flumen produce` and `flumen consume`: records from lines, and lines from records.
 
 use super::values::{OffsetSpec, existing_path, partition};
-use crate::verbs::format::Format;
+use crate::commands::format::Format;
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
 use flumen_client::Header;

@@ -114,7 +114,7 @@ fn produce_and_consume_have_safe_defaults() {
     assert_eq!((produce.partition, produce.file, produce.key_separator), (None, None, None));
     let Command::Consume(consume) = parsed("flumen consume orders").command else { panic!("not consume") };
     assert_eq!((consume.from, consume.to_end, consume.count), (OffsetSpec::End, false, None));
-    assert_eq!(consume.format, crate::verbs::format::Format::Value);
+    assert_eq!(consume.format, crate::commands::format::Format::Value);
 }
 
 #[test]

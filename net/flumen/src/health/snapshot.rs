@@ -1,8 +1,8 @@
 //! A snapshot of a cluster, merged from the status that each node reports over the native protocol. Nothing is cached, and nodes
 //! of earlier releases take part with the keys that they have.
 
-use crate::verbs::node_client::settings;
-use crate::verbs::status::parse;
+use crate::commands::node_client::settings;
+use crate::commands::status::parse;
 use flumen_client::Settings;
 use flumen_client::blocking::RawConnection;
 use flumen_model::{Result, ShardId};

@@ -1,9 +1,9 @@
 //! The node of a quickstart: the same code as `flumen start`, over real TCP, with small limits, in a directory of its
 //! own.
 
+use crate::commands::node_client::NodeClient;
 use crate::config::{Config, NATIVE_PORT};
 use crate::start::{RunningNode, launch};
-use crate::verbs::node_client::NodeClient;
 use flumen_model::node::limits::Limits;
 use flumen_model::{Code, Error, Result};
 use flumen_wire::{CreateTopicRequest, TopicMetadata};

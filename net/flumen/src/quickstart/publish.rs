@@ -3,8 +3,8 @@
 
 use super::source::Source;
 use super::witness::partition_of;
+use crate::commands::node_client::settings;
 use crate::start::RunningNode;
-use crate::verbs::node_client::settings;
 use flumen_bench::floor::blocking::Blocking;
 use flumen_bench::floor::{FileSizes, Pins, Stage};
 use flumen_bench::measure::{Histogram, Part};

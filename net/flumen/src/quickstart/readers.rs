@@ -3,7 +3,7 @@
 
 use super::source::Source;
 use super::witness::Witness;
-use crate::verbs::node_client::settings;
+use crate::commands::node_client::settings;
 use flumen_client::SubscriberSettings;
 use flumen_client::blocking::Client;
 use flumen_model::{Code, Error, Result};

@@ -1,7 +1,7 @@
 //! Which text quickstart publishes: the file that was named, else a log of this machine that anybody may see, else
 //! what the kernel tells of the machine. Never a log of who signed in, and nothing that may name one.
 
-use crate::verbs::lines::Lines;
+use crate::commands::lines::Lines;
 use flumen_model::{Code, Error, Result};
 use std::fs::File;
 use std::io::{BufReader, Read};

@@ -3,11 +3,11 @@
 
 use super::shell;
 use crate::cli::queue::WorkerArgs;
+use crate::commands::format::Format;
+use crate::commands::node_client::{NodeClient, settings};
 use crate::exit::Exit;
 use crate::print::{self, OutputFormat};
 use crate::start::stop_on_signals;
-use crate::verbs::format::Format;
-use crate::verbs::node_client::{NodeClient, settings};
 use flumen_client::{Client, Job, Servers, Worker, WorkerSettings};
 use flumen_model::{Code, Error, Result};
 use std::io::{self, Write};

@@ -27,10 +27,10 @@ use flumen_model::Result;
 
 /// Runs a verb that asks a running node or looks at a stopped one.
 pub(crate) fn run(cli: &Cli) -> Exit {
-    answer(cli).unwrap_or_else(|error| print::fail(&error))
+    dispatch(cli).unwrap_or_else(|error| print::fail(&error))
 }
 
-fn answer(cli: &Cli) -> Result<Exit> {
+fn dispatch(cli: &Cli) -> Result<Exit> {
     // Only verbs that ask a node mind what FLUMEN_SERVER says.
     let (servers, output) = (|| cli.servers(), OutputFormat::of(cli.json));
     match &cli.command {

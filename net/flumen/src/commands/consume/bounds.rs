@@ -3,8 +3,8 @@
 use super::wanted;
 use crate::cli::records::ConsumeArgs;
 use crate::cli::values::OffsetSpec;
-use crate::verbs::committer::Offsets;
-use crate::verbs::node_client::NodeClient;
+use crate::commands::committer::Offsets;
+use crate::commands::node_client::NodeClient;
 use bytes::Bytes;
 use flumen_client::Record;
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result, UnixMillis};

@@ -4,8 +4,8 @@
 //! append the jobs under that number, delete the letters. A run that finds an unfinished transfer repeats its append, which the
 //! partition ignores if it has the batch already.
 
+use crate::commands::node_client::{NodeClient, connect_for, now, settings};
 use crate::print::{self, OutputFormat, units};
-use crate::verbs::node_client::{NodeClient, connect_for, now, settings};
 use bytes::Bytes;
 use flumen_client::Servers;
 use flumen_client::blocking::RawConnection;

@@ -1,6 +1,6 @@
 //! Standard output of a reading: it knows which records it has not written yet, and lets its caller go on while a pipe is full.
 
-use crate::verbs::format::Format;
+use crate::commands::format::Format;
 use bytes::{Buf, BufMut, BytesMut};
 use flumen_client::Record;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
