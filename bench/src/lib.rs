@@ -5,10 +5,10 @@
 
 mod address;
 pub mod args;
+pub mod baseline;
 pub mod cluster;
 pub mod drive;
 mod fault;
-pub mod floor;
 mod growth;
 pub mod limit;
 pub mod measure;
@@ -21,5 +21,5 @@ pub mod subject;
 mod sys;
 
 pub use args::BenchArgs;
-pub use floor::{BackendEntry, Place};
+pub use baseline::{BackendEntry, Place};
 pub use run::{World, deliver, run, run_benchmark};

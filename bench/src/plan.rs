@@ -2,9 +2,9 @@
 //! missed. Every verb runs through here, so that none measures otherwise than another.
 
 use crate::args::Common;
+use crate::baseline::scratch::ScratchDir;
+use crate::baseline::{BackendEntry, FileSizes, Pins, Stage};
 use crate::fault::failed;
-use crate::floor::scratch::ScratchDir;
-use crate::floor::{BackendEntry, FileSizes, Pins, Stage};
 use crate::limit::Limit;
 use crate::measure::claim::ROUNDS_MIN;
 use crate::measure::journal::TURNS_MIN;
@@ -32,9 +32,9 @@ pub struct Plan {
     /// The part that the bench is about.
     pub result: String,
     /// The blocking floor's part.
-    pub floor: String,
+    pub baseline: String,
     /// The host floor's part.
-    pub host_floor: String,
+    pub backend_baseline: String,
     /// The limits.
     pub limits: Vec<Limit>,
 }
@@ -58,7 +58,7 @@ impl Plan {
             let text = format!("bench {} has no part '{unknown}'; there are: {parts}", self.bench);
             return Err(Error::new(Code::InvalidSetting, text));
         }
-        let always = [&self.result, &self.floor, &self.host_floor];
+        let always = [&self.result, &self.baseline, &self.backend_baseline];
         self.parts.retain(|part| names.iter().chain(always).any(|name| is(part.as_ref(), name)));
         Ok(())
     }
@@ -129,7 +129,7 @@ pub fn execute(mut plan: Plan, ground: &Ground, common: &Common) -> Result<Docum
         progress.part(begun, round, name);
         begun += 1;
     })?;
-    let mut document = Document::of(plan.bench, &all, &plan.result, &plan.floor, &plan.host_floor);
+    let mut document = Document::of(plan.bench, &all, &plan.result, &plan.baseline, &plan.backend_baseline);
     document.claims = plan.limits.iter().filter_map(|limit| limit.judge(&all)).collect();
     document.host = ground.backend.name().to_owned();
     document.durability = plan.durability;

@@ -1,7 +1,7 @@
 //! Where the time goes in a part that missed its limit: one more run of it under the kernel's profiler, where that
 //! is installed. It must never run beside a measured round.
 
-use crate::floor::Stage;
+use crate::baseline::Stage;
 use crate::measure::Part;
 use flumen_model::error::Result;
 use serde::{Deserialize, Serialize};
@@ -68,8 +68,8 @@ fn hottest(report: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::floor::blocking::Blocking;
-    use crate::floor::{FileSizes, Pins};
+    use crate::baseline::blocking::Blocking;
+    use crate::baseline::{FileSizes, Pins};
 
     #[test]
     fn a_profile_keeps_the_hottest_lines_without_the_heading() {

@@ -1,9 +1,9 @@
 //! From the words of `flumen bench` to its exit code: runs the verb, prints and writes the report.
 
 use crate::args::{BenchArgs, BenchCommand, Common};
+use crate::baseline::BackendEntry;
 use crate::cluster::{self, Members};
 use crate::fault::failed;
-use crate::floor::BackendEntry;
 use crate::growth;
 use crate::plan::{Ground, execute};
 use crate::report::progress::Progress;
@@ -109,8 +109,8 @@ pub fn run_benchmark(args: &BenchArgs, world: &World) -> Result<Document> {
     let waiting = Progress::waiting("writing files, starting what is to be measured", common.json_only);
     let ground = Ground::prepare(&common, &world.backends)?;
     let plan = match args.verb {
-        BenchCommand::Floor { runs: false } => subcommands::floor::plan(&ground),
-        BenchCommand::Floor { runs: true } => subcommands::floor::runs(&ground),
+        BenchCommand::Floor { runs: false } => subcommands::baseline::plan(&ground),
+        BenchCommand::Floor { runs: true } => subcommands::baseline::runs(&ground),
         BenchCommand::Hosts => subcommands::backends::plan(&ground, &common, world.nodes()?)?,
         BenchCommand::Ack => subcommands::ack::plan(&ground, &common, world.nodes()?)?,
         BenchCommand::Load => subcommands::load::plan(&ground, &common, world.nodes()?)?,

@@ -5,7 +5,7 @@ use super::chance::Chance;
 use super::faults::Conductor;
 use super::scene::{Phase, Scene, Script};
 use super::{Members, Origin, begin_load, set_up, wait_for};
-use crate::floor::Stage;
+use crate::baseline::Stage;
 use crate::measure::{Part, Sample};
 use flumen_model::error::{Code, Error, Result};
 use std::fs;

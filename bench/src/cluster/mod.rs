@@ -41,8 +41,8 @@ pub use report::Report;
 pub(crate) use trio::{Setup, Trio};
 
 use crate::args::Common;
+use crate::baseline::scratch::ScratchDir;
 use crate::fault::failed;
-use crate::floor::scratch::ScratchDir;
 use crate::report::progress::Progress;
 use chance::Chance;
 use faults::{Conductor, Fault};

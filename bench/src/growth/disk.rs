@@ -1,9 +1,9 @@
 //! The bare disk at a size: so many bytes written durably into new files, and read back. A disk is often slower for much than for
 //! little, when a cache of its own runs over; that is not the node's doing.
 
+use crate::baseline::aligned::Aligned;
+use crate::baseline::scratch::{create_direct, open_read};
 use crate::fault::failed;
-use crate::floor::aligned::Aligned;
-use crate::floor::scratch::{create_direct, open_read};
 use flumen_model::error::Result;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

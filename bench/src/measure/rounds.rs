@@ -187,16 +187,16 @@ impl Series {
 
 impl Ratios {
     /// The ratios of a result to both floors of the same rounds.
-    pub fn of(result: &Series, floor: &Series, host_floor: &Series) -> Ratios {
+    pub fn of(result: &Series, baseline: &Series, backend_baseline: &Series) -> Ratios {
         let median = |base: &Series, figure| {
             RoundStats::of(result.ratios(base, figure)).map_or(0.0, |spread| spread.median)
         };
         Ratios {
-            floor_p50: median(floor, Figure::P50),
-            floor_p99: median(floor, Figure::P99),
-            floor_p999: median(floor, Figure::P999),
-            host_floor_p50: median(host_floor, Figure::P50),
-            host_floor_p99: median(host_floor, Figure::P99),
+            floor_p50: median(baseline, Figure::P50),
+            floor_p99: median(baseline, Figure::P99),
+            floor_p999: median(baseline, Figure::P999),
+            host_floor_p50: median(backend_baseline, Figure::P50),
+            host_floor_p99: median(backend_baseline, Figure::P99),
         }
     }
 }

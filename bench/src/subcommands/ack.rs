@@ -1,6 +1,6 @@
 //! `bench ack`: one durable record in flight, held against the floors of the same rounds.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::node::{SINGLE, backends, open_as};
 use crate::args::Common;
 use crate::limit::Limit;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The plan of `bench ack`.
 pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     let mut durability = String::new();
     for backend in backends(ground) {
         let scene = open_as("node", backend, ground, common, nodes)?;
@@ -25,8 +25,8 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         durability,
         parts,
         result: "ack".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: vec![
             Limit::at_most("ack", Figure::P50, 1.2, "host_floor"),
             Limit::at_most("ack", Figure::P99, 1.5, "host_floor"),

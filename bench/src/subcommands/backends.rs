@@ -1,16 +1,16 @@
 //! `bench hosts`: every host that a node can run on, side by side in the same rounds: its floors, the node on it, what
 //! both cost. From this the default is chosen.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::load::{BATCHES, LARGE, MANY, PARTITIONS_RATE, SINGLES};
 use super::node::{OPEN, SINGLE, backends, open_as, open_parked};
 use super::read::{RATE, STORED, STORED_BYTES};
 use crate::args::Common;
+use crate::baseline::BackendEntry;
+use crate::baseline::backend::BackendBaseline;
+use crate::baseline::blocking::Blocking;
+use crate::baseline::cross::CrossCore;
 use crate::fault::failed;
-use crate::floor::BackendEntry;
-use crate::floor::backend::HostFloor;
-use crate::floor::blocking::Blocking;
-use crate::floor::cross::CrossCore;
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;
@@ -32,12 +32,12 @@ const IN_MEMORY: Load = Load { topic: "bench-memory", in_memory: true, ..SINGLE 
 /// The plan of `bench hosts`. Nodes are only started for parts that are wanted.
 pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     let stage = &ground.stage;
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     parts.push(Box::new(Blocking::round_trip(stage)));
     for backend in backends(ground) {
         let suffix = ground.suffix(backend);
-        parts.push(Box::new(HostFloor::round_trip(stage, backend).ending_in(&suffix)));
-        parts.push(Box::new(HostFloor::pipelined(stage, backend).ending_in(&suffix)));
+        parts.push(Box::new(BackendBaseline::round_trip(stage, backend).ending_in(&suffix)));
+        parts.push(Box::new(BackendBaseline::pipelined(stage, backend).ending_in(&suffix)));
         parts.push(Box::new(CrossCore::new(stage, backend, true, &suffix)));
         parts.push(Box::new(CrossCore::new(stage, backend, false, &suffix)));
         parts.extend(of_node(ground, backend, common, nodes)?);
@@ -47,8 +47,8 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         durability: "quorum-durable, but ack_memory: quorum-memory".to_owned(),
         parts,
         result: "ack".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: limits(),
     })
 }

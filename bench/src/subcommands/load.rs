@@ -1,11 +1,11 @@
 //! `bench load`: the most that a node takes, held against the pipelined host floor, the loopback and the raw disk of
 //! the same rounds; and many partitions against one.
 
-use super::floor::floors;
-use super::node::{OPEN, RECORD_BYTES, SINGLE, backends, open_as, pipelined_floor};
+use super::baseline::baselines;
+use super::node::{OPEN, RECORD_BYTES, SINGLE, backends, open_as, pipelined_baseline};
 use crate::args::Common;
-use crate::floor::disk::Disk;
-use crate::floor::loopback::Loopback;
+use crate::baseline::disk::Disk;
+use crate::baseline::loopback::Loopback;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
@@ -45,8 +45,8 @@ pub(super) const MANY: Load = Load { topic: "bench-many", partitions: 1_000, ..O
 
 /// The plan of `bench load`.
 pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
-    let mut parts = floors(ground);
-    parts.push(pipelined_floor(ground));
+    let mut parts = baselines(ground);
+    parts.push(pipelined_baseline(ground));
     parts.push(Box::new(Disk::writes(&ground.stage)));
     parts.push(Box::new(Loopback::bandwidth(&ground.stage)));
     let mut durability = String::new();
@@ -66,8 +66,8 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         durability,
         parts,
         result: "singles".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: limits(),
     })
 }

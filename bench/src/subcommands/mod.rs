@@ -2,7 +2,7 @@
 
 pub mod ack;
 pub mod backends;
-pub mod floor;
+pub mod baseline;
 pub mod load;
 pub mod node;
 pub mod read;

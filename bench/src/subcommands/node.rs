@@ -1,8 +1,8 @@
 //! What the verbs that load a node have in common: how the node is opened and the loads by name.
 
 use crate::args::Common;
-use crate::floor::BackendEntry;
-use crate::floor::backend::HostFloor;
+use crate::baseline::BackendEntry;
+use crate::baseline::backend::BackendBaseline;
 use crate::measure::Part;
 use crate::plan::Ground;
 use crate::subject::parts::Scene;
@@ -89,6 +89,6 @@ pub fn backends(ground: &Ground) -> impl Iterator<Item = &BackendEntry> {
 }
 
 /// The floor that pipelined loads are held against: (d).
-pub fn pipelined_floor(ground: &Ground) -> Box<dyn Part> {
-    Box::new(HostFloor::pipelined(&ground.stage, &ground.backend))
+pub fn pipelined_baseline(ground: &Ground) -> Box<dyn Part> {
+    Box::new(BackendBaseline::pipelined(&ground.stage, &ground.backend))
 }

@@ -1,11 +1,11 @@
 //! `bench read`: catching up from segments against raw reads and the loopback, producers beside a reader against
 //! producers alone, delivery at the tail against the ack.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::node::{OPEN, RECORD_BYTES, SINGLE, open};
 use crate::args::Common;
-use crate::floor::disk::Disk;
-use crate::floor::loopback::Loopback;
+use crate::baseline::disk::Disk;
+use crate::baseline::loopback::Loopback;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
@@ -35,7 +35,7 @@ const TAIL: Load = Load { topic: "bench-tail", until: Until::Delivered, ..SINGLE
 pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<Plan> {
     let scene = open(ground, common, nodes)?;
     scene.fill(&STORED, STORED_BYTES)?;
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     parts.push(Box::new(Disk::reads(&ground.stage)));
     parts.push(Box::new(Loopback::bandwidth(&ground.stage)));
     parts.push(scene.produce("ack", SINGLE, Press::Window));
@@ -48,8 +48,8 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         durability: scene.node.durability(),
         parts,
         result: "delivery".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: vec![
             Limit::at_least(
                 "catch_up",

@@ -1,11 +1,11 @@
 //! `bench replicated`: what a durable ack of three nodes costs, held against a bare leader with two bare followers; the same
 //! with one slow follower, with one that is filled, and beside a move; and how long a dead leader's partitions take no records.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::node::{SINGLE, TURN};
 use crate::args::Common;
+use crate::baseline::replicated::Replicated;
 use crate::cluster::{Failover, Members, Setup, Trio};
-use crate::floor::replicated::Replicated;
 use crate::limit::{Base, Limit};
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
@@ -41,11 +41,11 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         scene.turn_journal(&TURN, 1.0)?;
         Ok((trio, scene))
     };
-    let mut parts = floors(ground);
-    let floor = Replicated::floor(stage)?;
+    let mut parts = baselines(ground);
+    let baseline = Replicated::new(stage)?;
     // What a fill costs anybody who shares its disk and CPUs.
-    let bystander = Box::new(floor.again_as("floor_filled"));
-    parts.push(Box::new(floor));
+    let bystander = Box::new(baseline.with_name("floor_filled"));
+    parts.push(Box::new(baseline));
     let (trio, scene) = start("direct", Setup::Plain)?;
     parts.push(scene.produce("replicated", SINGLE, Press::Window));
     parts.push(trio.clone().during_catch_up(bystander, SINGLE, MISSED));
@@ -80,8 +80,8 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
         durability: "quorum-durable: on two disks of three".to_owned(),
         parts,
         result: "replicated".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: vec![
             Limit::at_most("replicated", Figure::P50, 1.5, "replicated_floor"),
             Limit::at_most("replicated", Figure::P99, 2.0, "replicated_floor"),

@@ -1,7 +1,7 @@
 //! `bench restart`: from kill -9 to the first ack, with a full journal; with ten times the stored data; with many
 //! partitions.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::node::RECORD_BYTES;
 use crate::args::Common;
 use crate::limit::{Base, Limit};
@@ -46,7 +46,7 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         stored(10 * STORED_BYTES, PARTITIONS),
         stored(STORED_BYTES, PARTITIONS_MANY),
     );
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     for (name, stored) in [("restart", little), ("restart_tenfold", much), ("restart_10000", wide)] {
         parts.push(Box::new(Restart::new(&ground.stage, nodes, ground.backend.name(), name, stored)));
     }
@@ -55,8 +55,8 @@ pub fn plan(ground: &Ground, common: &Common, nodes: &Arc<dyn Nodes>) -> Result<
         durability: "quorum-durable".to_owned(),
         parts,
         result: "restart".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: vec![
             serving("restart"),
             Limit::at_most("restart_tenfold", Figure::P50, 1.2, "restart"),

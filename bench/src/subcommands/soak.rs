@@ -1,7 +1,7 @@
 //! `bench soak`: a steady open load for minutes in one round; the far percentiles and the longest stalls with their
 //! causes. No limit is claimed: one round proves none.
 
-use super::floor::floors;
+use super::baseline::baselines;
 use super::node::{OPEN, open};
 use crate::args::Common;
 use crate::measure::RunAs;
@@ -21,7 +21,7 @@ pub fn plan(
     rate: u32,
 ) -> Result<Plan> {
     let scene = open(ground, common, nodes)?;
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     let part = scene.produce("soak", OPEN, Press::Rate(f64::from(rate)));
     // For its own time, however long the others of its round run.
     let length = Duration::from_secs(60) * minutes;
@@ -31,8 +31,8 @@ pub fn plan(
         durability: scene.node.durability(),
         parts,
         result: "soak".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: Vec::new(),
     })
 }

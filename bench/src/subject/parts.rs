@@ -3,9 +3,9 @@
 
 use super::watching::watch;
 use super::{Load, Node, Taken};
+use crate::baseline::Stage;
+use crate::baseline::stage::{on_cpu, warm_up};
 use crate::drive::{Closed, Open, OpenRun, run_closed, run_count, run_open};
-use crate::floor::Stage;
-use crate::floor::stage::{on_cpu, warm_up};
 use crate::measure::{Part, Sample};
 use flumen_model::error::{Code, Error, Result};
 use std::sync::Arc;

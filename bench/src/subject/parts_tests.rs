@@ -1,8 +1,8 @@
 //! What the load parts promise, on a node that lives in this process.
 
 use super::*;
+use crate::baseline::{FileSizes, Pins};
 use crate::drive::{Sending, Target};
-use crate::floor::{FileSizes, Pins};
 use crate::measure::ServerCounters;
 use crate::subject::{Crowd, Reader, Until};
 use std::sync::atomic::AtomicU64;

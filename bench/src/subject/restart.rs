@@ -3,8 +3,8 @@
 
 use super::parts::Scene;
 use super::{Load, Node, Nodes, Start};
+use crate::baseline::Stage;
 use crate::drive::run_count;
-use crate::floor::Stage;
 use crate::measure::{Part, Sample};
 use flumen_model::error::Result;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! What the restart part promises: stored once, the journal turned before every kill, nothing left running.
 
 use super::*;
+use crate::baseline::{FileSizes, Pins};
 use crate::drive::{Sending, Target};
-use crate::floor::{FileSizes, Pins};
 use crate::measure::ServerCounters;
 use crate::subject::{Crowd, Reader, Until};
 use flumen_model::error::{Code, Error};

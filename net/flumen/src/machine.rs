@@ -122,7 +122,7 @@ pub(crate) fn of_tool(reads_only: bool) -> Result<PlainMachine> {
 }
 
 /// The hosts that can run here, the default first, each with machines for the floors.
-pub(crate) fn floors() -> Vec<BackendEntry> {
+pub(crate) fn baseline_backends() -> Vec<BackendEntry> {
     let all = [
         (
             Backend::Ring,

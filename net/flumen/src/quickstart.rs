@@ -95,7 +95,7 @@ fn work(args: &QuickstartArgs, source: &Source, node: &Node, topic: &Topic) -> R
     let bar = progress::share("one by one");
     let alone = publisher.alone(enough, &node.data, |share, lines| show(&bar, share, lines));
     bar.finish_and_clear();
-    let (acks, floor) = alone?;
+    let (acks, baseline) = alone?;
     let board = Board::new();
     let reading = Reading {
         source,
@@ -106,7 +106,7 @@ fn work(args: &QuickstartArgs, source: &Source, node: &Node, topic: &Topic) -> R
     };
     let (bytes, took, testimonies) = publish_and_read(&mut publisher, enough, node, reading)?;
     let lines = publisher.lines();
-    let published = Published { lines, bytes, fast_lines: lines - acks.count(), took, acks, floor };
+    let published = Published { lines, bytes, fast_lines: lines - acks.count(), took, acks, baseline };
     report(source, node, topic, published, testimonies)
 }
 
@@ -194,7 +194,7 @@ fn report(
         records,
         fast: Rate::new(published.fast_lines, published.bytes, published.took),
         ack: Latency::of(&published.acks),
-        floor: published.floor.as_ref().map(Latency::of),
+        floor: published.baseline.as_ref().map(Latency::of),
         journal_turns: turns.into_iter().flatten().min().unwrap_or(0),
         journal_bytes: node.journal_bytes,
         subscribers,

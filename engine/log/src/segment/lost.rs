@@ -80,7 +80,7 @@ mod tests {
         #[test]
         fn ranges_agree_with_a_set_of_offsets(
             added in prop::collection::vec((0u64..60, 1u64..12), 0..12),
-            floor in 0u64..70,
+            trimmed_below in 0u64..70,
             from in 0u64..70,
             len in 1u64..20,
         ) {
@@ -100,9 +100,9 @@ mod tests {
             let first = newly_lost.next();
             let expected = first.map(|first| (first, newly_lost.next_back().unwrap_or(first) + 1));
             prop_assert_eq!(lost.newly_lost(from, from + len), expected);
-            lost.forget_below(floor);
-            prop_assert!(lost.ranges().iter().all(|range| range.1 > floor));
-            prop_assert!(set.range(floor..).all(|&offset| lost.skip(offset) > offset));
+            lost.forget_below(trimmed_below);
+            prop_assert!(lost.ranges().iter().all(|range| range.1 > trimmed_below));
+            prop_assert!(set.range(trimmed_below..).all(|&offset| lost.skip(offset) > offset));
         }
     }
 }

@@ -91,14 +91,14 @@ impl<B: IoBackend> Segments<B> {
 
     pub(super) fn check_range(&self, from: Offset) -> Result<()> {
         let inner = self.inner();
-        let end = inner.end_offset.max(inner.floor);
-        if (inner.floor..=end).contains(&from.0) {
+        let end = inner.end_offset.max(inner.trimmed_below);
+        if (inner.trimmed_below..=end).contains(&from.0) {
             return Ok(());
         }
-        let floor = inner.floor;
+        let trimmed_below = inner.trimmed_below;
         Err(Error::new(
             Code::OffsetOutOfRange,
-            format!("offset {from} is not stored; start at {floor} or later, at most at {end}"),
+            format!("offset {from} is not stored; start at {trimmed_below} or later, at most at {end}"),
         ))
     }
 

@@ -72,7 +72,7 @@ impl<B: IoBackend> Segments<B> {
         self.check_failed()?;
         let mut repaired = Repaired::default();
         for view in self.views() {
-            if self.inner().floor.max(log_start.0) < view.end_offset() {
+            if self.inner().trimmed_below.max(log_start.0) < view.end_offset() {
                 self.repair_segment(backend, budget, view, u64::MAX, &mut repaired).await?;
             }
         }

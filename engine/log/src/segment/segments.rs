@@ -77,7 +77,7 @@ pub struct Segments<B: IoBackend> {
 
 pub(super) struct Inner {
     /// Offsets below are gone.
-    pub(super) floor: u64,
+    pub(super) trimmed_below: u64,
     /// The offset behind the last batch pushed.
     pub(super) end_offset: u64,
     /// The base offset of an active segment that takes no more batches: its file may be gone, or has what was replaced.
@@ -124,7 +124,7 @@ impl<B: IoBackend> Segments<B> {
     /// snapshot. Reads below it are out of range.
     pub fn empty_at(spec: SegmentsSpec<B>, start: Offset) -> Segments<B> {
         let state = SegmentsState {
-            floor: start.0,
+            trimmed_below: start.0,
             end_offset: start.0,
             covered: (0, 0),
             terms: Terms::default(),
@@ -143,14 +143,14 @@ impl<B: IoBackend> Segments<B> {
         let owner = spec.open_files.new_owner();
         let placed_end = state.active.as_ref().map(|active| active.end_offset());
         let placed_end =
-            placed_end.or(state.sealed.last().map(|last| last.end_offset)).unwrap_or(state.floor);
+            placed_end.or(state.sealed.last().map(|last| last.end_offset)).unwrap_or(state.trimmed_below);
         let gone = state.pending.first().map_or(state.covered.0, |first| first.index.saturating_sub(1));
         let mut cache = Cache::new(placed_end, gone);
         state.pending.iter().for_each(|batch| cache.push(batch.clone()));
         let on_disk =
             !state.sealed.is_empty() || state.active.as_ref().is_some_and(|active| active.flushed_bytes > 0);
         let inner = Inner {
-            floor: state.floor,
+            trimmed_below: state.trimmed_below,
             end_offset: state.end_offset,
             closed: None,
             cuts: Vec::new(),
@@ -225,7 +225,7 @@ impl<B: IoBackend> Segments<B> {
     pub fn state(&self) -> SegmentsState {
         let inner = self.inner();
         SegmentsState {
-            floor: inner.floor,
+            trimmed_below: inner.trimmed_below,
             end_offset: inner.end_offset,
             covered: inner.covered,
             terms: inner.terms.clone(),
@@ -256,7 +256,7 @@ impl<B: IoBackend> Segments<B> {
     /// The offset behind the last batch.
     pub fn end_offset(&self) -> Offset {
         let inner = self.inner();
-        Offset(inner.end_offset.max(inner.floor))
+        Offset(inner.end_offset.max(inner.trimmed_below))
     }
 
     /// The first offset stored; the end offset when nothing is.
@@ -265,7 +265,7 @@ impl<B: IoBackend> Segments<B> {
         let sealed = inner.sealed.first().map(|segment| segment.base_offset);
         let active = || inner.active.as_ref().map(|active| active.base_offset);
         let pending = || inner.cache.pending().next().map(|batch| batch.base_offset);
-        Offset(sealed.or_else(active).or_else(pending).unwrap_or(inner.end_offset.max(inner.floor)))
+        Offset(sealed.or_else(active).or_else(pending).unwrap_or(inner.end_offset.max(inner.trimmed_below)))
     }
 
     /// Raft index and term of the last batch pushed; 0 without one.
@@ -306,7 +306,7 @@ impl<B: IoBackend> Segments<B> {
     pub fn cached(&self, from: Offset, end: Offset, bytes_max: usize, out: &mut Vec<Bytes>) -> bool {
         let inner = self.inner();
         let (from, end) = inner.around_lost(from, end);
-        if from.0 < inner.floor || !inner.cache.reaches(from.0) {
+        if from.0 < inner.trimmed_below || !inner.cache.reaches(from.0) {
             return false;
         }
         inner.cache.read(from, end, bytes_max, out);
@@ -365,7 +365,7 @@ impl Inner {
     pub(super) fn accept_loss(&mut self, from: u64, to: u64) {
         let before = self.sealed.iter().take_while(|segment| segment.base_offset < from).last();
         let starts = self.sealed.iter().any(|segment| segment.base_offset == from);
-        let gap = if starts { before.map_or(self.floor, |before| before.end_offset) } else { from };
+        let gap = if starts { before.map_or(self.trimmed_below, |before| before.end_offset) } else { from };
         self.lost.add(from.min(gap), to);
     }
 }

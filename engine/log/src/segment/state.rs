@@ -29,7 +29,7 @@ const PENDING_BYTES_MIN: usize = 8 + 4 + 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentsState {
     /// Offsets below are gone; reads of them fail.
-    pub(crate) floor: u64,
+    pub(crate) trimmed_below: u64,
     /// The offset behind the last batch pushed.
     pub(crate) end_offset: u64,
     /// The Raft index and term of the last batch pushed; 0 without one.
@@ -61,7 +61,7 @@ impl SegmentsState {
         out.put_u16_le(
             if self.active.is_some() { HAS_ACTIVE } else { 0 } | if has_lost { HAS_LOST } else { 0 },
         );
-        out.put_u64_le(self.floor);
+        out.put_u64_le(self.trimmed_below);
         out.put_u64_le(self.end_offset);
         out.put_u64_le(self.covered.0);
         out.put_u32_le(self.covered.1);
@@ -108,7 +108,7 @@ impl SegmentsState {
             ));
         }
         let flags = reader.u16()?;
-        let floor = reader.u64()?;
+        let trimmed_below = reader.u64()?;
         let end_offset = reader.u64()?;
         let covered = (reader.u64()?, reader.u32()?);
         let terms =
@@ -132,7 +132,8 @@ impl SegmentsState {
             || Error::new(Code::Corrupt, "the state of a partition's segments does not fit together");
         let lost = LostRanges::from_ranges(lost).filter(|lost| lost.ranges().is_empty() != has_lost);
         let lost = lost.ok_or_else(unsound)?;
-        let state = SegmentsState { floor, end_offset, covered, terms, sealed, lost, active, pending };
+        let state =
+            SegmentsState { trimmed_below, end_offset, covered, terms, sealed, lost, active, pending };
         match flags & !(HAS_ACTIVE | HAS_LOST) == 0 && state.is_sound() {
             true => Ok(state),
             false => Err(unsound()),
@@ -149,7 +150,7 @@ impl SegmentsState {
         let in_order = self.sealed.iter().all(|s| s.is_sound() && follows(s.base_offset, s.end_offset))
             && self.active.iter().all(|a| a.is_sound() && follows(a.base_offset, a.end_offset()))
             && self.pending.iter().all(|b| follows(b.base_offset, b.last_offset + 1));
-        in_order && end <= self.end_offset && self.end_offset.max(self.floor) <= i64::MAX as u64
+        in_order && end <= self.end_offset && self.end_offset.max(self.trimmed_below) <= i64::MAX as u64
     }
 }
 

@@ -64,7 +64,7 @@ impl<B: IoBackend> Segments<B> {
             let found = match self.time_in_view(backend, budget, &view, from, matches).await {
                 Ok(found) => found,
                 // A segment that was trimmed meanwhile has nothing to say.
-                Err(_) if self.inner().floor >= view.end_offset() => None,
+                Err(_) if self.inner().trimmed_below >= view.end_offset() => None,
                 Err(fault) if index_rebuilt => return Err(self.suspect(&view, fault)),
                 Err(fault) => match self.rebuild_index_after_fault(backend, budget, &view, fault).await {
                     Ok(()) => {

@@ -75,17 +75,17 @@ impl Inner {
         let gone = self.sealed.partition_point(|segment| segment.end_offset <= log_start);
         let mut doomed: Vec<u64> = self.sealed.iter().take(gone).map(|segment| segment.base_offset).collect();
         if let Some(last) = gone.checked_sub(1).map(|last| self.sealed[last]) {
-            self.floor = self.floor.max(last.end_offset);
+            self.trimmed_below = self.trimmed_below.max(last.end_offset);
             self.sealed.drain(..gone);
         }
-        if log_start >= self.end_offset && log_start > self.floor {
+        if log_start >= self.end_offset && log_start > self.trimmed_below {
             doomed.extend(self.active.take().map(|active| active.base_offset));
             self.allocated = None;
             // The end stays: at boot, batches below the log start may still come from the journal.
-            self.floor = log_start;
+            self.trimmed_below = log_start;
             self.cache.clear(self.end_offset);
         }
-        self.lost.forget_below(self.floor);
+        self.lost.forget_below(self.trimmed_below);
         let first = self.sealed.first().map(|segment| segment.first_index);
         let first = first.or(self.active.as_ref().map(|active| active.first_index));
         let first = first.or(self.cache.pending().next().map(|batch| batch.index));

@@ -96,7 +96,7 @@ impl<B: IoBackend> Segments<B> {
     ) {
         let mut next_offset = None;
         for view in self.views() {
-            if self.inner().floor.max(log_start.0) >= view.end_offset() {
+            if self.inner().trimmed_below.max(log_start.0) >= view.end_offset() {
                 continue;
             }
             let base_offset = view.base_offset();

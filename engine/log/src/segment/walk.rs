@@ -127,7 +127,7 @@ impl<'a, B: IoBackend, V: Visitor> Walk<'a, B, V> {
 
     /// A segment that was trimmed meanwhile is not damaged but gone.
     fn is_gone(&self) -> bool {
-        self.segments.inner().floor >= self.view.end_offset()
+        self.segments.inner().trimmed_below >= self.view.end_offset()
     }
 
     /// The damaged stretch, if there is one, ends at an offset. What of it was given up before is a gap.

@@ -38,7 +38,7 @@ fn world(common: &Common) -> World {
             ChildNodes::new(move |start, address| start_command(&program, journal_mib, start, address));
         Arc::new(nodes) as Arc<dyn flumen_bench::subject::Nodes>
     });
-    World { backends: machine::floors(), nodes, members }
+    World { backends: machine::baseline_backends(), nodes, members }
 }
 
 /// One shard on the CPU that the harness chose; what the start does not say is as a node has it by default.

@@ -5,8 +5,8 @@ use super::source::Source;
 use super::witness::partition_of;
 use crate::commands::node_client::settings;
 use crate::start::RunningNode;
-use flumen_bench::floor::blocking::Blocking;
-use flumen_bench::floor::{FileSizes, Pins, Stage};
+use flumen_bench::baseline::blocking::Blocking;
+use flumen_bench::baseline::{FileSizes, Pins, Stage};
 use flumen_bench::measure::{Histogram, Part};
 use flumen_client::blocking::{Client, Producer};
 use flumen_client::{NewRecord, ProducerSettings};
@@ -23,9 +23,9 @@ const ROUNDS: u64 = 5;
 /// One line in so many is sent alone and waited for.
 const ALONE_ONE_IN: u64 = 40;
 /// How long the floor is measured in each round.
-const FLOOR_EVERY_ROUND: Duration = Duration::from_millis(250);
+const BASELINE_EVERY_ROUND: Duration = Duration::from_millis(250);
 /// What the floor writes to; the second size is of streams, which are not measured here.
-const FLOOR_FILES: FileSizes = FileSizes { small: 32 << 20, large: 1 << 20 };
+const BASELINE_FILES: FileSizes = FileSizes { small: 32 << 20, large: 1 << 20 };
 /// Records that wait for their acks, in bytes.
 const BUFFER_BYTES: usize = 8 << 20;
 /// How often acks are collected and the others are told.
@@ -57,7 +57,7 @@ pub(crate) struct Published {
     /// From the send to the ack of lines that were sent alone.
     pub(crate) acks: Histogram,
     /// The same for a bare program; none when it could not be measured.
-    pub(crate) floor: Option<Histogram>,
+    pub(crate) baseline: Option<Histogram>,
 }
 
 /// Publishes the lines of a text.
@@ -96,11 +96,11 @@ impl<'a> Publisher<'a> {
         mut tell: impl FnMut(f64, u64),
     ) -> Result<(Histogram, Option<Histogram>)> {
         let mut acks = Histogram::new();
-        let mut floor = Floor::build(directory);
+        let mut baseline = Baseline::build(directory);
         let each = (enough.lines / ALONE_ONE_IN / ROUNDS).max(1);
         for round in 1..=ROUNDS {
-            if let Some(floor) = &mut floor {
-                floor.measure();
+            if let Some(baseline) = &mut baseline {
+                baseline.measure();
             }
             for _ in 0..each {
                 let number = self.sent + 1;
@@ -114,7 +114,7 @@ impl<'a> Publisher<'a> {
             }
             tell(round as f64 / ROUNDS as f64, self.sent);
         }
-        Ok((acks, floor.and_then(Floor::into_latencies)))
+        Ok((acks, baseline.and_then(Baseline::into_latencies)))
     }
 
     /// Lines as fast as they go until there are enough. `acked` always tells how many lines are acked.
@@ -177,17 +177,19 @@ fn share(enough: Enough, lines: u64, bytes: u64, gone: Duration) -> f64 {
 }
 
 /// The machine's floor: a bare blocking server that reads 256 bytes, writes them durably and answers.
-struct Floor {
+struct Baseline {
     part: Blocking,
     latencies: Histogram,
 }
 
-impl Floor {
+impl Baseline {
     /// None where it cannot be measured: a quickstart shows the product even there.
-    fn build(directory: &Path) -> Option<Floor> {
-        let stage = Pins::choose(&[]).and_then(|pins| Stage::build(directory, pins, None, FLOOR_FILES));
+    fn build(directory: &Path) -> Option<Baseline> {
+        let stage = Pins::choose(&[]).and_then(|pins| Stage::build(directory, pins, None, BASELINE_FILES));
         match stage {
-            Ok(stage) => Some(Floor { part: Blocking::floor(&Arc::new(stage)), latencies: Histogram::new() }),
+            Ok(stage) => {
+                Some(Baseline { part: Blocking::durable(&Arc::new(stage)), latencies: Histogram::new() })
+            }
             Err(error) => {
                 tracing::warn!(%error, "the machine's floor is not measured");
                 None
@@ -196,7 +198,7 @@ impl Floor {
     }
 
     fn measure(&mut self) {
-        match self.part.run(FLOOR_EVERY_ROUND) {
+        match self.part.run(BASELINE_EVERY_ROUND) {
             Ok(sample) => self.latencies.merge(&sample.latencies),
             Err(error) => tracing::warn!(%error, "the machine's floor is not measured"),
         }

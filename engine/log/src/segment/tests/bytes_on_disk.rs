@@ -59,7 +59,7 @@ fn the_state_has_these_bytes() {
     let segments: Segments<MemBackend> = empty();
     assert_eq!(hex(&segments.state().encode()), format!("01{}", "00".repeat(43)));
     let mut state = segments.state();
-    state.floor = 500;
+    state.trimmed_below = 500;
     state.end_offset = 1008;
     state.covered = (13, 3);
     state.terms.note(9, 2);

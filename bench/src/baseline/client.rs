@@ -142,7 +142,7 @@ impl Target for PipelinedClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::floor::stage::loopback_pair;
+    use crate::baseline::stage::loopback_pair;
 
     #[test]
     fn answers_cut_anywhere_are_counted_once() {

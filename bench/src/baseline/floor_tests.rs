@@ -1,6 +1,6 @@
 //! Every floor runs on the real machine and brings what its kind must: latencies for requests, bytes for streams.
 
-use super::backend::HostFloor;
+use super::backend::BackendBaseline;
 use super::blocking::Blocking;
 use super::disk::Disk;
 use super::loopback::Loopback;
@@ -45,8 +45,8 @@ fn brings_latencies(mut part: impl Part) {
 fn blocking_floors_bring_latencies() {
     let (_dir, stage) = stage();
     brings_latencies(Blocking::round_trip(&stage));
-    brings_latencies(Blocking::floor(&stage));
-    brings_latencies(Replicated::floor(&stage).unwrap());
+    brings_latencies(Blocking::durable(&stage));
+    brings_latencies(Replicated::new(&stage).unwrap());
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn the_loopback_brings_bytes_without_latencies() {
 #[test]
 fn host_floors_bring_latencies_again_and_again() {
     let (_dir, stage) = stage();
-    for shape in [HostFloor::round_trip, HostFloor::one_in_flight, HostFloor::pipelined] {
+    for shape in [BackendBaseline::round_trip, BackendBaseline::one_in_flight, BackendBaseline::pipelined] {
         for _ in 0..2 {
             brings_latencies(shape(&stage, &glommio()));
         }
@@ -90,7 +90,7 @@ fn a_host_that_cannot_start_says_why() {
     let broken = BackendEntry::new("broken", |_| -> std::io::Result<GlommioMachine> {
         Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "no rings here"))
     });
-    let error = HostFloor::one_in_flight(&stage, &broken).run(SHORT).unwrap_err();
+    let error = BackendBaseline::one_in_flight(&stage, &broken).run(SHORT).unwrap_err();
     assert_eq!(error.code, Code::Unsupported);
     assert!(error.message.contains("broken") && error.message.contains("no rings here"), "{error}");
 }

@@ -31,7 +31,7 @@ impl Blocking {
     }
 
     /// Request, durable 4 KiB write, answer.
-    pub fn floor(stage: &Arc<Stage>) -> Blocking {
+    pub fn durable(stage: &Arc<Stage>) -> Blocking {
         Blocking { stage: stage.clone(), durable: true }
     }
 

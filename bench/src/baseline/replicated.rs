@@ -34,14 +34,14 @@ pub struct Replicated {
 
 impl Replicated {
     /// With files of its own.
-    pub fn floor(stage: &Arc<Stage>) -> Result<Replicated> {
+    pub fn new(stage: &Arc<Stage>) -> Result<Replicated> {
         let file = |name| stage.written(name);
         let files = [file("leader")?, file("follower-1")?, file("follower-2")?];
         Ok(Replicated { name: "replicated_floor", stage: stage.clone(), files })
     }
 
     /// The same as another part, with the same files.
-    pub fn again_as(&self, name: &'static str) -> Replicated {
+    pub fn with_name(&self, name: &'static str) -> Replicated {
         Replicated { name, stage: self.stage.clone(), files: self.files.clone() }
     }
 

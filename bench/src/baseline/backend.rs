@@ -71,7 +71,7 @@ enum Shape {
 }
 
 /// A host under one of the floors.
-pub struct HostFloor {
+pub struct BackendBaseline {
     stage: Arc<Stage>,
     backend: BackendEntry,
     shape: Shape,
@@ -79,10 +79,10 @@ pub struct HostFloor {
     about: String,
 }
 
-impl HostFloor {
+impl BackendBaseline {
     /// Request and answer, nothing between, one in flight.
-    pub fn round_trip(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
-        HostFloor::new(
+    pub fn round_trip(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
+        BackendBaseline::new(
             stage,
             backend,
             Shape::RoundTrip,
@@ -92,26 +92,38 @@ impl HostFloor {
     }
 
     /// Request, durable 4 KiB write, answer, one in flight: (c).
-    pub fn one_in_flight(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
+    pub fn one_in_flight(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B request, durable 4 KiB write, answer; one in flight";
-        HostFloor::new(stage, backend, Shape::OneInFlight, "host_floor", about)
+        BackendBaseline::new(stage, backend, Shape::OneInFlight, "host_floor", about)
     }
 
     /// 256 in flight on one connection, writes gathered: (d).
-    pub fn pipelined(stage: &Arc<Stage>, backend: &BackendEntry) -> HostFloor {
+    pub fn pipelined(stage: &Arc<Stage>, backend: &BackendEntry) -> BackendBaseline {
         let about = "256 B requests, durable writes gathered, one at a time; 256 in flight on one connection";
-        HostFloor::new(stage, backend, Shape::Pipelined, "host_floor_pipelined", about)
+        BackendBaseline::new(stage, backend, Shape::Pipelined, "host_floor_pipelined", about)
     }
 
     /// The same under a longer name, for runs with several hosts.
-    pub fn ending_in(mut self, suffix: &str) -> HostFloor {
+    pub fn ending_in(mut self, suffix: &str) -> BackendBaseline {
         self.name += suffix;
         self
     }
 
-    fn new(stage: &Arc<Stage>, backend: &BackendEntry, shape: Shape, name: &str, about: &str) -> HostFloor {
+    fn new(
+        stage: &Arc<Stage>,
+        backend: &BackendEntry,
+        shape: Shape,
+        name: &str,
+        about: &str,
+    ) -> BackendBaseline {
         let about = format!("{} host, none of the engine: {about}", backend.name);
-        HostFloor { stage: stage.clone(), backend: backend.clone(), shape, name: name.to_owned(), about }
+        BackendBaseline {
+            stage: stage.clone(),
+            backend: backend.clone(),
+            shape,
+            name: name.to_owned(),
+            about,
+        }
     }
 
     /// Starts the server on a thread of its own and connects to it.
@@ -144,7 +156,7 @@ impl HostFloor {
     }
 }
 
-impl Part for HostFloor {
+impl Part for BackendBaseline {
     fn name(&self) -> &str {
         &self.name
     }

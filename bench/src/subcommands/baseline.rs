@@ -1,23 +1,25 @@
 //! `bench floor`: the raw machine, the blocking floor, the host's floor with one and with many in flight. Floors
 //! are what others are measured by, and claim nothing but whether writing records once would pay on this disk.
 
-use crate::floor::backend::HostFloor;
-use crate::floor::blocking::Blocking;
-use crate::floor::disk::Disk;
-use crate::floor::loopback::Loopback;
-use crate::floor::runs::{Runs, Way};
+use crate::baseline::backend::BackendBaseline;
+use crate::baseline::blocking::Blocking;
+use crate::baseline::disk::Disk;
+use crate::baseline::loopback::Loopback;
+use crate::baseline::runs::{Runs, Way};
 use crate::limit::{Base, Limit};
 use crate::measure::Part;
 use crate::measure::figures::Figure;
 use crate::plan::{Ground, Plan};
 
 /// The parts that every other verb measures beside its own: the two floors.
-pub fn floors(ground: &Ground) -> Vec<Box<dyn Part>> {
+pub fn baselines(ground: &Ground) -> Vec<Box<dyn Part>> {
     let Ground { stage, backend, other_backends: beside, .. } = ground;
     let mut parts: Vec<Box<dyn Part>> =
-        vec![Box::new(Blocking::floor(stage)), Box::new(HostFloor::one_in_flight(stage, backend))];
+        vec![Box::new(Blocking::durable(stage)), Box::new(BackendBaseline::one_in_flight(stage, backend))];
     for backend in beside {
-        parts.push(Box::new(HostFloor::one_in_flight(stage, backend).ending_in(&ground.suffix(backend))));
+        parts.push(Box::new(
+            BackendBaseline::one_in_flight(stage, backend).ending_in(&ground.suffix(backend)),
+        ));
     }
     parts
 }
@@ -28,10 +30,10 @@ pub fn plan(ground: &Ground) -> Plan {
     let mut parts: Vec<Box<dyn Part>> = vec![
         Box::new(Disk::small_writes(stage)),
         Box::new(Blocking::round_trip(stage)),
-        Box::new(HostFloor::round_trip(stage, backend)),
+        Box::new(BackendBaseline::round_trip(stage, backend)),
     ];
-    parts.extend(floors(ground));
-    parts.push(Box::new(HostFloor::pipelined(stage, backend)));
+    parts.extend(baselines(ground));
+    parts.push(Box::new(BackendBaseline::pipelined(stage, backend)));
     parts.push(Box::new(Disk::writes(stage)));
     parts.push(Box::new(Disk::deep_writes(stage)));
     parts.push(Box::new(Disk::reads(stage)));
@@ -41,8 +43,8 @@ pub fn plan(ground: &Ground) -> Plan {
         durability: "every answer after O_DIRECT + O_DSYNC".to_owned(),
         parts,
         result: "host_floor".to_owned(),
-        floor: "floor".to_owned(),
-        host_floor: "host_floor".to_owned(),
+        baseline: "floor".to_owned(),
+        backend_baseline: "host_floor".to_owned(),
         limits: Vec::new(),
     }
 }
@@ -50,7 +52,7 @@ pub fn plan(ground: &Ground) -> Plan {
 /// The plan of `bench floor --runs`.
 pub fn runs(ground: &Ground) -> Plan {
     const WORTH_IT: f64 = 1.5;
-    let mut parts = floors(ground);
+    let mut parts = baselines(ground);
     for (bytes, partitions) in [(256 << 10, 1), (256 << 10, 8), (1 << 20, 1), (1 << 20, 8)] {
         for way in [Way::Twice, Way::Fresh, Way::Reserved, Way::Recycled] {
             parts.push(Box::new(Runs::new(&ground.stage, way, bytes, partitions)));
