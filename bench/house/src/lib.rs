@@ -3,6 +3,6 @@
 //! Nothing depends on this crate, and it changes nothing.
 #![forbid(unsafe_code)]
 
+pub mod layers;
 pub mod rust_text;
-pub mod storeys;
 pub mod tree;

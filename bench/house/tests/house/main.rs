@@ -2,10 +2,10 @@
 //! make a failure go away without a reason written beside it.
 #![forbid(unsafe_code)]
 
-mod arrows;
+mod dependencies;
 mod lexing;
 mod purity;
-mod shelf;
+mod root_folder;
 mod sources;
 
 use flumen_house::rust_text::{Parts, parts};
@@ -19,6 +19,6 @@ fn rust() -> Vec<(Source, Parts)> {
 }
 
 /// Fails with all findings at once.
-fn none(rule: &str, findings: Vec<String>) {
+fn assert_no_findings(rule: &str, findings: Vec<String>) {
     assert!(findings.is_empty(), "{rule}:\n  {}", findings.join("\n  "));
 }

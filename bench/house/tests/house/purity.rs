@@ -1,6 +1,6 @@
 //! The pure rooms have no clock, no chance, no file, no socket and no thread: all of it comes in as arguments.
 
-use crate::{none, rust};
+use crate::{assert_no_findings, rust};
 use flumen_house::rust_text::{without_tests, words};
 
 /// Folders in which nothing but values is handled.
@@ -14,7 +14,7 @@ const PURE: [&str; 6] = [
 ];
 
 /// Folders that reach the machine through the host seam alone.
-const THROUGH_THE_SEAM: [&str; 7] = [
+const THROUGH_IO_TRAITS: [&str; 7] = [
     "engine/src/",
     "engine/log/src/",
     "net/src/",
@@ -46,7 +46,7 @@ const MACHINE: [&str; 17] = [
 ];
 
 /// Beyond them, in pure rooms: even the seam.
-const SEAM: [&str; 2] = ["flumen_io", "async"];
+const IO_TRAITS: [&str; 2] = ["flumen_io", "async"];
 
 fn findings(folders: &[&str], banned: &[&str]) -> Vec<String> {
     let mut findings = Vec::new();
@@ -63,18 +63,18 @@ fn findings(folders: &[&str], banned: &[&str]) -> Vec<String> {
 
 #[test]
 fn pure_rooms_know_no_machine_and_never_wait() {
-    none("not pure", findings(&PURE, &[MACHINE.as_slice(), &SEAM].concat()));
+    assert_no_findings("not pure", findings(&PURE, &[MACHINE.as_slice(), &IO_TRAITS].concat()));
 }
 
 #[test]
 fn a_node_reaches_the_machine_through_the_host_seam_alone() {
-    none("past the host seam", findings(&THROUGH_THE_SEAM, &MACHINE));
+    assert_no_findings("past the host seam", findings(&THROUGH_IO_TRAITS, &MACHINE));
 }
 
 #[test]
 fn every_room_under_these_rules_is_there() {
     let sources = rust();
-    for folder in PURE.iter().chain(&THROUGH_THE_SEAM) {
+    for folder in PURE.iter().chain(&THROUGH_IO_TRAITS) {
         assert!(
             sources.iter().any(|(source, _)| source.path.starts_with(folder)),
             "{folder} is empty or gone"

@@ -1,6 +1,6 @@
 //! What every source file keeps: it says what it is, it has the rights of its room, it is not too long.
 
-use crate::{none, rust};
+use crate::{assert_no_findings, rust};
 use flumen_house::rust_text::{functions, without_tests, words};
 
 /// Where `unsafe` may stand beside `engine/io`, each with its reason.
@@ -21,18 +21,18 @@ const FILE_LINES_NOTED: usize = 500;
 /// The longest function outside tests. It only ever sinks.
 const FUNCTION_LINES_MAX: usize = 80;
 
-fn is_door(path: &str) -> bool {
+fn is_io_crate(path: &str) -> bool {
     path.starts_with("engine/io/")
 }
 
 fn may_be_unsafe(path: &str) -> bool {
-    is_door(path) || UNSAFE.iter().any(|(file, _)| *file == path)
+    is_io_crate(path) || UNSAFE.iter().any(|(file, _)| *file == path)
 }
 
 #[test]
 fn every_file_says_what_it_is() {
     let silent = |text: &str| !text.starts_with("//! ");
-    none(
+    assert_no_findings(
         "a file opens with `//!`: what this room is and what it must never do",
         rust()
             .into_iter()
@@ -51,7 +51,9 @@ fn unsafe_and_runtimes_stay_behind_the_door_of_engine_io() {
             let strays = match word {
                 "unsafe" => !may_be_unsafe(&source.path),
                 word => {
-                    RUNTIMES.contains(&word) && names_a_crate(lines[line - 1], word) && !is_door(&source.path)
+                    RUNTIMES.contains(&word)
+                        && names_a_crate(lines[line - 1], word)
+                        && !is_io_crate(&source.path)
                 }
             };
             if strays {
@@ -59,7 +61,7 @@ fn unsafe_and_runtimes_stay_behind_the_door_of_engine_io() {
             }
         }
     }
-    none("only engine/io names a runtime or holds unsafe", findings);
+    assert_no_findings("only engine/io names a runtime or holds unsafe", findings);
 }
 
 /// A path or an import; a function may be called like a runtime.
@@ -69,7 +71,7 @@ fn names_a_crate(line: &str, word: &str) -> bool {
 
 #[test]
 fn only_the_binary_and_the_floors_pick_a_real_host() {
-    const HOSTS: [&str; 8] = [
+    const BACKENDS: [&str; 8] = [
         "glommio_host",
         "GlommioHost",
         "GlommioMachine",
@@ -79,13 +81,14 @@ fn only_the_binary_and_the_floors_pick_a_real_host() {
         "PlainMachine",
         "CoreHost",
     ];
-    let may = |path: &str| is_door(path) || path.starts_with("net/flumen/") || path.starts_with("bench/src/");
+    let may =
+        |path: &str| is_io_crate(path) || path.starts_with("net/flumen/") || path.starts_with("bench/src/");
     let mut findings = Vec::new();
     for (source, parts) in rust().into_iter().filter(|(source, _)| !may(&source.path) && !source.is_test()) {
-        let found = words(&parts.code).filter(|(_, word)| HOSTS.contains(word));
+        let found = words(&parts.code).filter(|(_, word)| BACKENDS.contains(word));
         findings.extend(found.map(|(line, word)| format!("{}:{line}: {word}", source.path)));
     }
-    none("a node is generic over its host", findings);
+    assert_no_findings("a node is generic over its host", findings);
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn every_unsafe_says_why_it_is_sound() {
             }
         }
     }
-    none("unsafe has a SAFETY comment within six lines above", findings);
+    assert_no_findings("unsafe has a SAFETY comment within six lines above", findings);
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn every_crate_but_the_door_forbids_unsafe() {
             findings.push(format!("{} has no {wanted}", source.path));
         }
     }
-    none("unsafe is shut out crate by crate", findings);
+    assert_no_findings("unsafe is shut out crate by crate", findings);
 }
 
 #[test]
@@ -146,7 +149,7 @@ fn nothing_is_left_for_later() {
             }
         }
     }
-    none("finish it, or say in the README what is missing", findings);
+    assert_no_findings("finish it, or say in the README what is missing", findings);
 }
 
 #[test]
@@ -160,7 +163,7 @@ fn files_stay_short() {
             println!("note: {} has {lines} lines; one noun is rarely over {FILE_LINES_NOTED}", source.path);
         }
     }
-    none(&format!("over {FILE_LINES_MAX} lines"), long);
+    assert_no_findings(&format!("over {FILE_LINES_MAX} lines"), long);
 }
 
 #[test]
@@ -173,5 +176,5 @@ fn functions_stay_short() {
             over.map(|it| format!("{}:{}: {} has {} lines", source.path, it.line, it.name, it.lines)),
         );
     }
-    none(&format!("over {FUNCTION_LINES_MAX} lines"), long);
+    assert_no_findings(&format!("over {FUNCTION_LINES_MAX} lines"), long);
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A crate whose code gets mutants.
-struct Room {
+struct MutatedCrate {
     package: &'static str,
     folder: &'static str,
     /// The files that get them, by the beginnings of their paths in the crate.
@@ -21,9 +21,9 @@ struct Room {
 }
 
 /// What must not lose a record: the journal, recovery and the Raft driver.
-const ROOMS: [Room; 2] = [
-    Room { package: "flumen-replication", folder: "replication", files: &["src/"] },
-    Room {
+const CRATES: [MutatedCrate; 2] = [
+    MutatedCrate { package: "flumen-replication", folder: "replication", files: &["src/"] },
+    MutatedCrate {
         package: "flumen-log",
         folder: "engine/log",
         files: &["src/journal/", "src/recovery", "src/group_log.rs", "src/group_state.rs"],
@@ -85,11 +85,11 @@ pub fn sites(scratch: &Scratch, only: &[String]) -> Result<Vec<Site>, String> {
 fn is_in_scope(path: &Path) -> bool {
     let name = path.to_string_lossy();
     let is_test = name.contains("/tests/") || name.ends_with("tests.rs");
-    let in_room = |room: &Room| {
-        let below = path.strip_prefix(room.folder).ok().map(|path| path.to_string_lossy().into_owned());
-        below.is_some_and(|below| room.files.iter().any(|file| below.starts_with(file)))
+    let in_crate = |krate: &MutatedCrate| {
+        let below = path.strip_prefix(krate.folder).ok().map(|path| path.to_string_lossy().into_owned());
+        below.is_some_and(|below| krate.files.iter().any(|file| below.starts_with(file)))
     };
-    name.ends_with(".rs") && !is_test && ROOMS.iter().any(in_room)
+    name.ends_with(".rs") && !is_test && CRATES.iter().any(in_crate)
 }
 
 /// Builds the tests of all rooms with these mutants in them, and marks those that do not compile.
@@ -105,8 +105,8 @@ pub fn build(scratch: &Scratch, sites: &mut [Site]) -> Result<Vec<Program>, Stri
         let woven = weave_all(scratch, sites);
         let mut files: BTreeMap<PathBuf, String> =
             woven.iter().map(|(path, woven)| (path.clone(), woven.text.clone())).collect();
-        for room in &ROOMS {
-            let path = Path::new(room.folder).join("src/lib.rs");
+        for krate in &CRATES {
+            let path = Path::new(krate.folder).join("src/lib.rs");
             let text = files.get(&path).map(String::as_str).or(scratch.text(&path)).unwrap_or_default();
             let text = format!("{text}{}", switch::MODULE);
             files.insert(path, text);
@@ -159,7 +159,7 @@ fn blame(woven: &BTreeMap<PathBuf, Woven>, error: &Diagnostic) -> Option<u32> {
 fn compile(scratch: &Scratch) -> Result<(Vec<Program>, Vec<Diagnostic>), String> {
     let mut command = scratch.command("test");
     command.args(["--no-run", "--tests", "--message-format", "json"]);
-    command.args(ROOMS.iter().flat_map(|room| ["--package", room.package]));
+    command.args(CRATES.iter().flat_map(|krate| ["--package", krate.package]));
     let mut cargo = start(command.stdout(Stdio::piped()).stderr(Stdio::null()))?;
     let (mut programs, mut errors) = (Vec::new(), Vec::new());
     for message in Message::parse_stream(BufReader::new(cargo.stdout.take().expect("it was asked for"))) {

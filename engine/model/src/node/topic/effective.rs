@@ -42,14 +42,14 @@ impl TopicSettings {
 
     /// Every setting with the value that holds on a node with these defaults and limits.
     pub fn effective_over(&self, defaults: &TopicSettings, limits: &Limits) -> Vec<Effective> {
-        let house = Limits::production();
+        let built_in = Limits::production();
         let describe = |place: usize| {
             let setting = &SETTINGS[place];
-            let [of_node, of_house] =
-                [limits, &house].map(|limits| setting.format(setting.default(Some(limits))));
-            let of_node = defaults.text(place).or((of_node != of_house).then_some(of_node));
-            let mut beneath = vec![(Source::Default, of_house)];
-            beneath.extend(of_node.map(|value| (Source::Node, value)));
+            let [node_value, built_in_value] =
+                [limits, &built_in].map(|limits| setting.format(setting.default(Some(limits))));
+            let node_value = defaults.text(place).or((node_value != built_in_value).then_some(node_value));
+            let mut beneath = vec![(Source::Default, built_in_value)];
+            beneath.extend(node_value.map(|value| (Source::Node, value)));
             beneath.extend(self.text(place).map(|value| (Source::Topic, value)));
             let (source, value) = beneath.pop().expect("the house has a default");
             beneath.reverse();

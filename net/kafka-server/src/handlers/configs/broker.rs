@@ -59,28 +59,34 @@ pub(super) fn settings(
             ),
         )
     })?;
-    let of_topics =
+    let topic_defaults =
         TopicSettings::default().effective_over(defaults, limits).into_iter().filter_map(|setting| {
             let name = name_of(setting.key)?;
             Some(Shown { name, read_only: true, ..Shown::of_topic(setting) })
         });
     let replicas = ReplicationFactor::default().replicas(nodes).min(limits.default_replicas);
-    Ok(of_topics.chain(own(id, setup, replicas, defaults, limits)).collect())
+    Ok(topic_defaults.chain(broker_settings(id, setup, replicas, defaults, limits)).collect())
 }
 
 /// What is no default of a topic's.
-fn own(id: i32, setup: &Setup, replicas: usize, defaults: &TopicSettings, limits: &Limits) -> Vec<Shown> {
-    let house = Limits::production();
+fn broker_settings(
+    id: i32,
+    setup: &Setup,
+    replicas: usize,
+    defaults: &TopicSettings,
+    limits: &Limits,
+) -> Vec<Shown> {
+    let built_in = Limits::production();
     let parts = [
-        of_broker(id, setup, replicas),
-        of_times(defaults),
-        of_groups(limits, &house),
-        of_connections(limits, &house),
+        identity_settings(id, setup, replicas),
+        hour_settings(defaults),
+        group_settings(limits, &built_in),
+        connection_settings(limits, &built_in),
     ];
     parts.into_iter().flatten().collect()
 }
 
-fn of_broker(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
+fn identity_settings(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
     use SettingType::{Boolean, Int, String};
     let config = &setup.config;
     vec![
@@ -127,11 +133,11 @@ fn of_broker(id: i32, setup: &Setup, replicas: usize) -> Vec<Shown> {
 }
 
 /// Kafka has these a second time, in hours.
-fn of_times(defaults: &TopicSettings) -> Vec<Shown> {
+fn hour_settings(defaults: &TopicSettings) -> Vec<Shown> {
     use SettingType::Int;
     let unset = TopicSettings::default();
-    let retention = |of: &TopicSettings| of.retention_ms().map_or(-1, |ms| whole(ms, HOUR_MS));
-    let roll = |of: &TopicSettings| whole(of.segment_ms(), HOUR_MS);
+    let retention = |of: &TopicSettings| of.retention_ms().map_or(-1, |ms| whole_units(ms, HOUR_MS));
+    let roll = |of: &TopicSettings| whole_units(of.segment_ms(), HOUR_MS);
     vec![
         entry(
             "log.retention.hours",
@@ -144,63 +150,63 @@ fn of_times(defaults: &TopicSettings) -> Vec<Shown> {
     ]
 }
 
-fn of_groups(limits: &Limits, house: &Limits) -> Vec<Shown> {
+fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
     use SettingType::Int;
-    let kept = |of: &Limits| whole(of.group_retention_ms, MINUTE_MS);
+    let kept = |of: &Limits| whole_units(of.group_retention_ms, MINUTE_MS);
     vec![
         entry(
             "offsets.retention.minutes",
             Int,
             kept(limits),
-            kept(house),
+            kept(built_in),
             "For how long a group's offsets are kept after its last member went.",
         ),
         entry(
             "group.min.session.timeout.ms",
             Int,
             limits.group_session_ms_min,
-            house.group_session_ms_min,
+            built_in.group_session_ms_min,
             "The shortest session that a member may ask for.",
         ),
         entry(
             "group.max.session.timeout.ms",
             Int,
             limits.group_session_ms_max,
-            house.group_session_ms_max,
+            built_in.group_session_ms_max,
             "The longest session that a member may ask for.",
         ),
         entry(
             "group.initial.rebalance.delay.ms",
             Int,
             limits.group_first_delay_ms,
-            house.group_first_delay_ms,
+            built_in.group_first_delay_ms,
             "How long an empty group waits for more members.",
         ),
         entry(
             "group.max.size",
             Int,
             limits.group_members_max,
-            house.group_members_max,
+            built_in.group_members_max,
             "Members of one group.",
         ),
     ]
 }
 
-fn of_connections(limits: &Limits, house: &Limits) -> Vec<Shown> {
+fn connection_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
     use SettingType::{Int, Long};
     vec![
         entry(
             "connections.max.idle.ms",
             Long,
             limits.idle_ms_max,
-            house.idle_ms_max,
+            built_in.idle_ms_max,
             "A connection that is silent for so long is closed.",
         ),
         entry(
             "max.connections",
             Int,
             limits.connections_max,
-            house.connections_max,
+            built_in.connections_max,
             "Connections of the whole node.",
         ),
         entry(
@@ -214,7 +220,7 @@ fn of_connections(limits: &Limits, house: &Limits) -> Vec<Shown> {
 }
 
 /// A time in whole units, never less than one: Kafka's numbers have 32 bits, and 0 would mean something else.
-fn whole(ms: u64, unit_ms: u64) -> i32 {
+fn whole_units(ms: u64, unit_ms: u64) -> i32 {
     i32::try_from(ms.div_ceil(unit_ms)).unwrap_or(i32::MAX).max(1)
 }
 
@@ -222,12 +228,12 @@ fn entry(
     name: &str,
     setting_type: SettingType,
     value: impl ToString,
-    house: impl ToString,
+    built_in: impl ToString,
     about: &'static str,
 ) -> Shown {
-    let (value, house) = (value.to_string(), house.to_string());
-    let is_default = value == house;
-    let mut values = vec![(name.to_owned(), Source::Default, house)];
+    let (value, built_in) = (value.to_string(), built_in.to_string());
+    let is_default = value == built_in;
+    let mut values = vec![(name.to_owned(), Source::Default, built_in)];
     if !is_default {
         values.insert(0, (name.to_owned(), Source::Node, value));
     }

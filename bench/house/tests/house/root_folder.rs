@@ -1,9 +1,9 @@
 //! What stands in the root folder, and what no text of the project says.
 
-use crate::none;
+use crate::assert_no_findings;
 use flumen_house::tree;
 
-const SHELF: [&str; 11] = [
+const ROOT_ENTRIES: [&str; 11] = [
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
@@ -22,9 +22,14 @@ const LEFT_BY_BUILDS: [&str; 1] = ["target"];
 #[test]
 fn the_root_folder_holds_the_storeys_the_manifests_and_dot_files_only() {
     let fits = |name: &String| {
-        name.starts_with('.') || SHELF.contains(&name.as_str()) || LEFT_BY_BUILDS.contains(&name.as_str())
+        name.starts_with('.')
+            || ROOT_ENTRIES.contains(&name.as_str())
+            || LEFT_BY_BUILDS.contains(&name.as_str())
     };
-    none("not on the shelf", tree::top_level(&tree::root()).into_iter().filter(|name| !fits(name)).collect());
+    assert_no_findings(
+        "not on the shelf",
+        tree::top_level(&tree::root()).into_iter().filter(|name| !fits(name)).collect(),
+    );
 }
 
 #[test]
@@ -40,5 +45,8 @@ fn no_text_names_a_folder_of_somebodys_machine() {
             .filter(|(_, line)| homes.iter().any(|home| line.contains(home)))
             .map(move |(at, line)| format!("{path}:{at}: {}", line.trim()))
     };
-    none("a path of one machine", tree::files(&tree::root(), &texts).into_iter().flat_map(finding).collect());
+    assert_no_findings(
+        "a path of one machine",
+        tree::files(&tree::root(), &texts).into_iter().flat_map(finding).collect(),
+    );
 }

@@ -1,0 +1,129 @@
+//! Arrows between crates only run down.
+
+use cargo_metadata::{DependencyKind, MetadataCommand, Package};
+use flumen_house::layers::{CRATES, Dependency, Kind, diagram, violations};
+use flumen_house::tree;
+
+fn packages() -> Vec<Package> {
+    let metadata = MetadataCommand::new()
+        .manifest_path(tree::root().join("Cargo.toml"))
+        .no_deps()
+        .other_options(["--offline".to_string()])
+        .exec();
+    metadata.expect("cargo describes the workspace").packages
+}
+
+fn dependencies(package: &Package) -> Vec<Dependency> {
+    let kind = |kind| match kind {
+        DependencyKind::Development => Kind::Dev,
+        DependencyKind::Build => Kind::Build,
+        _ => Kind::Normal,
+    };
+    let arrow = |to: &cargo_metadata::Dependency| Dependency {
+        from: package.name.to_string(),
+        to: to.name.clone(),
+        kind: kind(to.kind),
+    };
+    // A crate names itself to give its tests a feature.
+    let others = package.dependencies.iter().filter(|dependency| dependency.name != package.name.as_str());
+    others.map(arrow).collect()
+}
+
+fn names(packages: &[Package]) -> Vec<String> {
+    packages.iter().map(|package| package.name.to_string()).collect()
+}
+
+fn dependency(from: &str, to: &str, kind: Kind) -> Dependency {
+    Dependency { from: from.into(), to: to.into(), kind }
+}
+
+#[test]
+fn arrows_between_crates_only_run_down() {
+    let packages = packages();
+    let dependencies: Vec<_> = packages.iter().flat_map(dependencies).collect();
+    assert!(
+        dependencies.contains(&dependency("flumen-engine", "flumen-log", Kind::Normal)),
+        "the arrows were found"
+    );
+    let violations = violations(&names(&packages), &dependencies);
+    assert!(violations.is_empty(), "{}\n{}", violations.join("\n"), diagram());
+}
+
+#[test]
+fn replication_depends_on_no_crate_of_ours_and_none_depends_on_the_binary() {
+    let packages = packages();
+    let ours = names(&packages);
+    for dependency in packages.iter().flat_map(dependencies) {
+        assert!(dependency.from != "flumen-replication" || !ours.contains(&dependency.to), "{dependency}");
+        assert_ne!(dependency.to, "flumen", "{dependency}");
+    }
+}
+
+#[test]
+fn crates_of_ours_come_by_path_and_outside_packages_from_the_registry() {
+    let packages = packages();
+    let ours = names(&packages);
+    for package in &packages {
+        for dependency in &package.dependencies {
+            assert_eq!(
+                dependency.path.is_some(),
+                ours.contains(&dependency.name),
+                "{} takes {} from an unexpected place",
+                package.name,
+                dependency.name
+            );
+        }
+    }
+}
+
+#[test]
+fn a_planted_arrow_that_runs_up_is_found_and_named() {
+    let ours: Vec<_> = CRATES.iter().map(|entry| entry.name.to_string()).collect();
+    let bad = [
+        dependency("flumen-replication", "flumen-model", Kind::Normal),
+        dependency("flumen-model", "flumen-io", Kind::Normal),
+        dependency("flumen-log", "flumen-engine", Kind::Build),
+        dependency("flumen-engine", "flumen-wire", Kind::Dev),
+        dependency("flumen-net", "flumen-client", Kind::Normal),
+        dependency("flumen-net", "flumen-node", Kind::Normal),
+        dependency("flumen-sim", "flumen-bench", Kind::Normal),
+        dependency("flumen-bench", "flumen", Kind::Dev),
+        dependency("flumen-node", "flumen-client", Kind::Normal),
+        dependency("flumen-engine", "glommio", Kind::Normal),
+        dependency("flumen-net", "tokio", Kind::Dev),
+    ];
+    for dependency in bad {
+        let violations = violations(&ours, std::slice::from_ref(&dependency));
+        assert_eq!(violations.len(), 1, "{dependency}");
+        assert!(violations[0].contains(&dependency.to_string()), "{violations:?} names {dependency}");
+    }
+}
+
+#[test]
+fn arrows_that_run_down_and_tests_that_look_around_are_fine() {
+    let ours: Vec<_> = CRATES.iter().map(|entry| entry.name.to_string()).collect();
+    let good = [
+        dependency("flumen", "flumen-bench", Kind::Normal),
+        dependency("flumen-log", "flumen-replication", Kind::Normal),
+        dependency("flumen-client", "flumen-wire", Kind::Normal),
+        dependency("flumen-node", "flumen-client", Kind::Dev),
+        dependency("flumen-io", "glommio", Kind::Normal),
+        dependency("flumen-engine", "bytes", Kind::Normal),
+    ];
+    assert_eq!(violations(&ours, &good), [""; 0]);
+}
+
+#[test]
+fn a_crate_without_a_storey_is_found() {
+    let violations = violations(&["flumen-attic".to_string()], &[]);
+    assert!(violations.len() == 1 && violations[0].contains("flumen-attic"), "{violations:?}");
+}
+
+#[test]
+fn the_drawing_shows_every_room_once() {
+    let diagram = diagram();
+    for entry in CRATES {
+        assert_eq!(diagram.matches(&format!("{} (", entry.name)).count(), 1, "{}", entry.name);
+    }
+    assert_eq!(diagram.matches("storey").count(), 5, "{diagram}");
+}
