@@ -7,7 +7,7 @@ use clap::Parser;
 use flumen_log::ways::ALL as WAYS;
 use flumen_sim::cluster::campaign::Campaign as ClusterCampaign;
 use flumen_sim::cluster::plan::{OUTAGE_MAX, scenarios as cluster_scenarios};
-use flumen_sim::oracle::Promise;
+use flumen_sim::oracle::Invariant;
 use flumen_sim::plan::{Plan, STEPS};
 use flumen_sim::report::{EventLog, Stats, shrink};
 use flumen_sim::run::{Verdict, faults, quiet_panics, run};
@@ -59,8 +59,8 @@ struct Args {
     #[arg(long, default_value_t = OUTAGE_MAX.as_millis() as u64, requires = "cluster")]
     outage_ms: u64,
     /// With `--cluster`: promises that are known to be broken, and not looked at.
-    #[arg(long, value_delimiter = ',', value_parser = promise, requires = "cluster")]
-    except: Vec<Promise>,
+    #[arg(long, value_delimiter = ',', value_parser = invariant, requires = "cluster")]
+    except: Vec<Invariant>,
     /// With `--cluster`: seeds that run at once; without it, one for each CPU.
     #[arg(long, requires = "cluster", conflicts_with = "trace")]
     jobs: Option<NonZeroUsize>,
@@ -73,20 +73,20 @@ struct Args {
 }
 
 /// Those that may be left out.
-const MAY_BE_BROKEN: [Promise; 8] = [
-    Promise::CatchesUp,
-    Promise::EndStays,
-    Promise::GroupStays,
-    Promise::Heals,
-    Promise::JournalsFree,
-    Promise::NeverBack,
-    Promise::NodeServes,
-    Promise::ServesOn,
+const MAY_BE_EXCLUDED: [Invariant; 8] = [
+    Invariant::CatchesUp,
+    Invariant::EndOffsetMonotonic,
+    Invariant::NoSpuriousRebalance,
+    Invariant::RecoversAfterFaults,
+    Invariant::JournalsReclaimed,
+    Invariant::NoOffsetReset,
+    Invariant::NodeServes,
+    Invariant::AvailableDuringFault,
 ];
 
-fn promise(name: &str) -> Result<Promise, String> {
-    let known = MAY_BE_BROKEN.into_iter().find(|promise| promise.to_string() == name);
-    known.ok_or_else(|| format!("only these can be left out: {MAY_BE_BROKEN:?}"))
+fn invariant(name: &str) -> Result<Invariant, String> {
+    let known = MAY_BE_EXCLUDED.into_iter().find(|invariant| invariant.to_string() == name);
+    known.ok_or_else(|| format!("only these can be left out: {MAY_BE_EXCLUDED:?}"))
 }
 
 /// From so many seeds on a fault that never happened is a mistake of the simulator's, not chance.
@@ -216,7 +216,7 @@ impl Campaign {
     fn report(&self, verdict: &Verdict) {
         let violation = verdict.violation.as_ref().expect("only failures are told");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
-        let shrunk = shrink(&verdict.plan, violation.promise);
+        let shrunk = shrink(&verdict.plan, violation.invariant);
         println!("SHRUNK  {} (in {} runs)", shrunk.verdict.plan, shrunk.tries);
         println!("        clients: {:?}", shrunk.verdict.plan.clients);
         match &shrunk.verdict.violation {

@@ -1,7 +1,7 @@
 //! What all clients of a seed share: the oracle, the counts, the story and the steps that are left. One thread runs
 //! everything; the lock is never contended, it only satisfies the machine's bounds.
 
-use crate::oracle::{Oracle, Promise};
+use crate::oracle::{Invariant, Oracle};
 use crate::plan::Plan;
 use crate::report::{EventLog, Stats};
 use crate::scenario::Fault;
@@ -35,7 +35,7 @@ pub struct Shared(Arc<Mutex<Sim>>);
 impl Shared {
     /// A seed that has not begun.
     pub fn new(plan: Plan, event_log: EventLog) -> Shared {
-        let oracle = if plan.has(Fault::LyingDisk) { Oracle::over_lies() } else { Oracle::default() };
+        let oracle = if plan.has(Fault::LyingDisk) { Oracle::for_lying_disk() } else { Oracle::default() };
         let stats = Stats::default();
         Shared(Arc::new(Mutex::new(Sim {
             plan,
@@ -99,8 +99,8 @@ impl Shared {
     }
 
     /// Takes note of a broken promise that the caller saw.
-    pub fn report(&self, promise: Promise, what: String) {
-        self.lock().oracle.report(promise, what);
+    pub fn report(&self, invariant: Invariant, what: String) {
+        self.lock().oracle.report(invariant, what);
     }
 }
 

@@ -3,7 +3,7 @@
 #![forbid(unsafe_code)]
 
 use flumen_sim::oracle::{
-    Health, Known, Listed, Memory, Oracle, PartKey, ProducerKind, Promise, Recovery, Sent, TopicKey, Whole,
+    Health, Invariant, Known, Listed, Memory, Oracle, PartKey, ProducerKind, Recovery, Sent, TopicKey, Whole,
     Wish,
 };
 use flumen_sim::payload::{Reading, RecordId, Seen};
@@ -91,8 +91,8 @@ impl History {
         self.oracle.topics.part(self.key).known(true)
     }
 
-    fn found(&self) -> Option<Promise> {
-        self.oracle.violation().map(|violation| violation.promise)
+    fn found(&self) -> Option<Invariant> {
+        self.oracle.violation().map(|violation| violation.invariant)
     }
 }
 
@@ -132,7 +132,7 @@ fn a_lost_ack_is_found() {
     history.oracle.process_gone(true, history.now, None);
     history.verify(0, &[first]);
     // The end ran back too; that is the same loss, seen first.
-    assert!(matches!(history.found(), Some(Promise::CommitIndex | Promise::AckedIsThere)));
+    assert!(matches!(history.found(), Some(Invariant::CommitIndex | Invariant::AckedRecordsPresent)));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_lost_ack_in_the_middle_is_found_as_what_it_is() {
         known: history.known(),
     };
     history.oracle.verified(history.key, &whole);
-    assert_eq!(history.found(), Some(Promise::AckedIsThere), "{second} and {other}");
+    assert_eq!(history.found(), Some(Invariant::AckedRecordsPresent), "{second} and {other}");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn an_ack_without_an_offset_must_be_somewhere() {
     let id = history.sent();
     history.oracle.acked(id, "t", 0, None, history.now);
     history.verify(0, &[first]);
-    assert_eq!(history.found(), Some(Promise::AckedIsThere));
+    assert_eq!(history.found(), Some(Invariant::AckedRecordsPresent));
 }
 
 #[test]
@@ -171,11 +171,11 @@ fn a_record_of_an_idempotent_producer_that_is_there_twice_is_found() {
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
     history.read(0, &[ids[0], ids[1], ids[1]]);
-    assert!(matches!(history.found(), Some(Promise::OnceOnly | Promise::Order)));
+    assert!(matches!(history.found(), Some(Invariant::NoDuplicates | Invariant::ProducerOrder)));
     let mut history = History::of(wish());
     let id = history.acked(0);
     history.ack(id, 1);
-    assert_eq!(history.found(), Some(Promise::OnceOnly));
+    assert_eq!(history.found(), Some(Invariant::NoDuplicates));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_repeat_of_a_plain_producer_is_no_finding_and_its_disorder_is() {
     let mut history = History::of(wish());
     let ids: Vec<_> = (0..3).map(|_| history.send(ProducerKind::InOrder)).collect();
     history.read(0, &[ids[0], ids[2], ids[1]]);
-    assert_eq!(history.found(), Some(Promise::Order));
+    assert_eq!(history.found(), Some(Invariant::ProducerOrder));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_gap_between_batches_and_one_within_are_found() {
         let mut reading = reading(0, &ids);
         reading.batches = broken;
         history.oracle.fetched(history.key, 0, 3, &reading, history.now);
-        assert_eq!(history.found(), Some(Promise::OffsetsAreDense));
+        assert_eq!(history.found(), Some(Invariant::OffsetsAreDense));
     }
 }
 
@@ -207,7 +207,7 @@ fn reordering_is_found() {
     let mut history = History::of(wish());
     let (first, second) = (history.sent(), history.sent());
     history.read(0, &[second, first]);
-    assert_eq!(history.found(), Some(Promise::Order));
+    assert_eq!(history.found(), Some(Invariant::ProducerOrder));
 }
 
 #[test]
@@ -216,19 +216,19 @@ fn an_offset_that_holds_something_else_later_is_found() {
     let (first, second) = (history.sent(), history.sent());
     history.read(0, &[first]);
     history.read(0, &[second]);
-    assert_eq!(history.found(), Some(Promise::OffsetsAreStable));
+    assert_eq!(history.found(), Some(Invariant::OffsetsAreStable));
 }
 
 #[test]
 fn what_nobody_sent_and_what_is_nobodys_bytes_are_found() {
     let mut history = History::of(wish());
     history.read(0, &[RecordId(99)]);
-    assert_eq!(history.found(), Some(Promise::NobodySent));
+    assert_eq!(history.found(), Some(Invariant::NoPhantomRecords));
     let mut history = History::of(wish());
     let mut reading = reading(0, &[RecordId(1)]);
     reading.records[0].id = None;
     history.oracle.fetched(history.key, 0, 1, &reading, 20);
-    assert_eq!(history.found(), Some(Promise::DamageServed));
+    assert_eq!(history.found(), Some(Invariant::CorruptionNotServed));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_read_beyond_the_commit_index_is_found() {
     let mut history = History::of(wish());
     let ids = [history.sent(), history.sent()];
     history.oracle.fetched(history.key, 0, 1, &reading(0, &ids), history.now);
-    assert_eq!(history.found(), Some(Promise::CommitIndex));
+    assert_eq!(history.found(), Some(Invariant::CommitIndex));
 }
 
 #[test]
@@ -244,13 +244,13 @@ fn a_log_start_without_a_cause_is_found_and_so_is_one_that_runs_back() {
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
     history.verify(1, &ids[1..]);
-    assert_eq!(history.found(), Some(Promise::LogStart));
+    assert_eq!(history.found(), Some(Invariant::LogStart));
     let mut history = History::of(Wish { bounded: true, ..wish() });
     let ids = [history.acked(0), history.acked(1)];
     history.verify(1, &ids[1..]);
     assert_eq!(history.found(), None, "retention may");
     history.verify(0, &ids);
-    assert_eq!(history.found(), Some(Promise::LogStart));
+    assert_eq!(history.found(), Some(Invariant::LogStart));
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn only_acks_from_memory_may_be_taken_back_and_only_by_a_crash() {
     history.acked(0);
     history.oracle.process_gone(false, history.now, None);
     history.verify(0, &[]);
-    assert_eq!(history.found(), Some(Promise::AckedIsThere), "a clean end may not");
+    assert_eq!(history.found(), Some(Invariant::AckedRecordsPresent), "a clean end may not");
     let mut history = History::of(memory);
     history.acked(0);
     history.oracle.process_gone(true, history.now + 1_000, Some(500));
@@ -285,14 +285,14 @@ fn a_deleted_topic_that_comes_back_is_found() {
     history.oracle.topics.delete_requested(history.key.topic);
     history.oracle.topics.deleted(history.key.topic, 50);
     history.oracle.listed(&[listed("t", 16)], false, 60);
-    assert_eq!(history.found(), Some(Promise::DeletedComesBack));
+    assert_eq!(history.found(), Some(Invariant::TopicExistence));
 }
 
 #[test]
 fn a_topic_that_is_gone_without_being_deleted_is_found() {
     let mut history = History::of(wish());
     history.oracle.listed(&[], true, 60);
-    assert_eq!(history.found(), Some(Promise::DeletedComesBack));
+    assert_eq!(history.found(), Some(Invariant::TopicExistence));
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn a_new_topic_with_an_old_group_is_found() {
     history.oracle.topics.deleted(history.key.topic, 50);
     history.oracle.topics.requested("t", wish(), 60);
     history.oracle.listed(&[listed("t", 16)], false, 70);
-    assert_eq!(history.found(), Some(Promise::DeletedComesBack));
+    assert_eq!(history.found(), Some(Invariant::TopicExistence));
 }
 
 fn recreate_topic(history: &mut History) -> TopicKey {
@@ -318,13 +318,13 @@ fn old_data_under_a_new_topic_of_the_same_name_is_found_by_fetch_and_by_push() {
     let id = history.acked(0);
     let topic = recreate_topic(&mut history);
     history.oracle.fetched(PartKey { topic, number: 0 }, 0, 1, &reading(0, &[id]), 80);
-    assert_eq!(history.found(), Some(Promise::OldDataShows));
+    assert_eq!(history.found(), Some(Invariant::NoDataFromDeletedTopic));
     let mut history = History::of(wish());
     let id = history.acked(0);
     recreate_topic(&mut history);
     let reader = history.oracle.reader_begins(None, 75);
     history.oracle.delivered(reader, ("t", 0), 0, Some(id), 80);
-    assert_eq!(history.found(), Some(Promise::OldDataShows));
+    assert_eq!(history.found(), Some(Invariant::NoDataFromDeletedTopic));
 }
 
 #[test]
@@ -336,17 +336,17 @@ fn a_subscriber_that_gets_a_record_twice_or_misses_one_is_found() {
     history.oracle.delivered(reader, ("t", 0), 2, Some(ids[2]), 80);
     assert_eq!(history.found(), None, "the log start decides");
     history.verify(0, &ids);
-    assert_eq!(history.found(), Some(Promise::OffsetsAreDense));
+    assert_eq!(history.found(), Some(Invariant::OffsetsAreDense));
     let mut history = History::of(wish());
     let id = history.acked(0);
     let reader = history.oracle.reader_begins(None, 5);
     history.oracle.delivered(reader, ("t", 0), 0, Some(id), 80);
     history.oracle.delivered(reader, ("t", 0), 0, Some(id), 80);
-    assert_eq!(history.found(), Some(Promise::OnceOnly));
+    assert_eq!(history.found(), Some(Invariant::NoDuplicates));
 }
 
 /// A subscriber that got the first of two records and asked to keep `asked`; the node keeps `kept`.
-fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Promise> {
+fn positions(requested: u64, acked: bool, kept: Option<u64>) -> Option<Invariant> {
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
     let reader = history.oracle.reader_begins(Some("s"), 5);
@@ -369,7 +369,7 @@ fn positions_are_what_was_asked_and_never_ahead_of_what_was_delivered() {
         [(1, true, None), (1, true, Some(0)), (2, true, Some(2)), (1, false, Some(2))]
     {
         let found = positions(requested, acked, kept);
-        assert_eq!(found, Some(Promise::PositionKept), "{requested} {acked} {kept:?}");
+        assert_eq!(found, Some(Invariant::SubscriptionOffsetKept), "{requested} {acked} {kept:?}");
     }
 }
 
@@ -390,14 +390,18 @@ fn damage_must_be_reported_and_then_excuses_what_lies_behind_it() {
         known: history.known(),
     };
     history.oracle.verified(history.key, &whole);
-    assert_eq!(history.found(), Some(Promise::DamageReported));
+    assert_eq!(history.found(), Some(Invariant::CorruptionReported));
     let mut history = History::of(wish());
     let ids = [history.acked(0), history.acked(1)];
     whole.health = Health::Corrupt("everything".to_string());
     whole.reading = reading(1, &ids[1..]);
     whole.read_to = 2;
     history.oracle.verified(history.key, &whole);
-    assert_eq!(history.found(), Some(Promise::AckedIsThere), "damage does not excuse what lies before it");
+    assert_eq!(
+        history.found(),
+        Some(Invariant::AckedRecordsPresent),
+        "damage does not excuse what lies before it"
+    );
 }
 
 #[test]
@@ -406,19 +410,19 @@ fn a_partition_that_takes_nothing_when_all_is_over_is_found() {
     history.oracle.final_produce_result(history.key, None);
     assert_eq!(history.found(), None);
     history.oracle.final_produce_result(history.key, Some("no answer".to_string()));
-    assert_eq!(history.found(), Some(Promise::Heals));
+    assert_eq!(history.found(), Some(Invariant::RecoversAfterFaults));
 }
 
 #[test]
 fn memory_and_recovery_beyond_their_bounds_are_found() {
-    let found = |oracle: Oracle| oracle.violation().map(|violation| violation.promise);
+    let found = |oracle: Oracle| oracle.violation().map(|violation| violation.invariant);
     let well =
         Recovery { bytes_read: 200, journal_bytes: 100, took: Duration::from_millis(50), unhindered: true };
     let slow = Duration::from_secs(60);
     let cases = [
         (well, None),
-        (Recovery { bytes_read: 1_000, ..well }, Some(Promise::Bounded)),
-        (Recovery { took: slow, ..well }, Some(Promise::Bounded)),
+        (Recovery { bytes_read: 1_000, ..well }, Some(Invariant::BoundedResources)),
+        (Recovery { took: slow, ..well }, Some(Invariant::BoundedResources)),
         (Recovery { took: slow, unhindered: false, ..well }, None),
     ];
     for (recovery, expected) in cases {
@@ -426,7 +430,7 @@ fn memory_and_recovery_beyond_their_bounds_are_found() {
         oracle.recovered(&recovery);
         assert_eq!(found(oracle), expected, "{recovery:?}");
     }
-    for (cached_bytes, expected) in [(10, None), (11, Some(Promise::Bounded))] {
+    for (cached_bytes, expected) in [(10, None), (11, Some(Invariant::BoundedResources))] {
         let mut oracle = Oracle::default();
         oracle.remembers(&Memory { cached_bytes, allowed_bytes: 10 });
         assert_eq!(found(oracle), expected, "{cached_bytes}");
@@ -435,9 +439,9 @@ fn memory_and_recovery_beyond_their_bounds_are_found() {
 
 #[test]
 fn over_a_disk_that_lies_losses_are_excused_and_foreign_bytes_are_not() {
-    let mut oracle = Oracle::over_lies();
-    oracle.report(Promise::AckedIsThere, "the disk has lost it".to_string());
+    let mut oracle = Oracle::for_lying_disk();
+    oracle.report(Invariant::AckedRecordsPresent, "the disk has lost it".to_string());
     assert_eq!(oracle.violation(), None);
-    oracle.report(Promise::DamageServed, "bytes of somebody else".to_string());
+    oracle.report(Invariant::CorruptionNotServed, "bytes of somebody else".to_string());
     assert!(oracle.violation().is_some());
 }

@@ -95,8 +95,8 @@ impl Hunt {
             bar.inc(1);
             if let Some(failure) = failure {
                 self.failed.push(seed);
-                let (promise, why) = (failure.promise(), failure.first_line());
-                bar.suspend(|| println!("seed {seed} mode {}: {promise}: {why}", mode.name));
+                let (invariant, why) = (failure.invariant(), failure.first_line());
+                bar.suspend(|| println!("seed {seed} mode {}: {invariant}: {why}", mode.name));
                 if !self.args.keep_going {
                     bar.finish_and_clear();
                     report::tell(seed, mode, &failure);

@@ -126,7 +126,7 @@ impl fmt::Debug for Failure {
 }
 
 /// What each failure breaks, by words of its sentence. Whatever is not here is a panic.
-const PROMISES: &[(&str, &str)] = &[
+const INVARIANTS: &[(&str, &str)] = &[
     ("two entries with one index and term", "OneEntryInAPlace"),
     ("two leaders in term", "OneLeader"),
     ("a second vote in one term", "OneLeader"),
@@ -151,9 +151,9 @@ const PROMISES: &[(&str, &str)] = &[
 
 impl Failure {
     /// The promise that is broken.
-    pub(crate) fn promise(&self) -> &'static str {
-        let known = PROMISES.iter().find(|(words, _)| self.why.contains(words));
-        known.map_or("NoPanic", |(_, promise)| promise)
+    pub(crate) fn invariant(&self) -> &'static str {
+        let known = INVARIANTS.iter().find(|(words, _)| self.why.contains(words));
+        known.map_or("NoPanic", |(_, invariant)| invariant)
     }
 
     /// Without the details.

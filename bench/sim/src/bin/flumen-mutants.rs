@@ -4,9 +4,9 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use clap::Parser;
+use flumen_sim::mutants::evaluate::{self, Verdict};
 use flumen_sim::mutants::hunters::Hunters;
-use flumen_sim::mutants::judge::{self, Verdict};
-use flumen_sim::mutants::table::{self, Judged};
+use flumen_sim::mutants::table::{self, KnownSurvivors};
 use flumen_sim::mutants::{build, build::Site};
 use flumen_sim::plan::STEPS;
 use flumen_sim::planted::scratch::Scratch;
@@ -58,8 +58,8 @@ fn main() -> ExitCode {
 /// How many are left.
 fn run(args: &Args) -> Result<usize, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let judged = std::fs::read_to_string(root.join("bench/sim/mutants.txt"));
-    let judged = Judged::parse(&judged.map_err(|error| format!("bench/sim/mutants.txt: {error}"))?)?;
+    let known = std::fs::read_to_string(root.join("bench/sim/mutants.txt"));
+    let known = KnownSurvivors::parse(&known.map_err(|error| format!("bench/sim/mutants.txt: {error}"))?)?;
     let folder = args.scratch.clone().map_or_else(Scratch::beside_builds, Ok)?;
     let scratch = Scratch::new(&root, &folder)?;
     let mut sites = build::sites(&scratch, &args.only)?;
@@ -68,30 +68,30 @@ fn run(args: &Args) -> Result<usize, String> {
     let programs = build::build(&scratch, &mut sites)?;
     let hunters = (args.seeds > 0).then(|| Hunters::build(&scratch, args.seeds, STEPS)).transpose()?;
     let longest = Duration::from_secs(args.longest);
-    let tests = judge::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
+    let tests = evaluate::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
         bar.set_message(test.to_string());
         if !stays {
             bar.suspend(|| println!("left out, since it is slow or fails while it is watched: {test}"));
         }
     })?;
     let mut done: BTreeMap<usize, Verdict> = BTreeMap::new();
-    let (next, (said, heard)) = (AtomicUsize::new(0), channel());
+    let (next, (sender, verdicts)) = (AtomicUsize::new(0), channel());
     std::thread::scope(|scope| {
-        for said in vec![said; args.jobs] {
-            let judge = |at: usize| {
+        for sender in vec![sender; args.jobs] {
+            let evaluate = |at: usize| {
                 let (site, number) = (&sites[at], at as u32 + 1);
-                let verdict = judge::judge(site, number, &tests, Duration::from_secs(args.together));
+                let verdict = evaluate::evaluate(site, number, &tests, Duration::from_secs(args.together));
                 match &hunters {
-                    Some(hunters) => hunters.judge(site, number, verdict).expect("they were just built"),
+                    Some(hunters) => hunters.evaluate(site, number, verdict).expect("they were just built"),
                     None => verdict,
                 }
             };
             let (next, count) = (&next, sites.len());
-            scope.spawn(move || judge_all(next, count, judge, said));
+            scope.spawn(move || evaluate_all(next, count, evaluate, sender));
         }
-        for (at, verdict) in heard {
+        for (at, verdict) in verdicts {
             let site = &sites[at];
-            if args.all || is_left(site, &verdict, &judged) {
+            if args.all || is_left(site, &verdict, &known) {
                 bar.suspend(|| println!("{}\n    line {}: {verdict:?}", site.name(), site.mutant.line));
             }
             done.insert(at, verdict);
@@ -100,29 +100,29 @@ fn run(args: &Args) -> Result<usize, String> {
     });
     bar.finish_and_clear();
     let done: Vec<(&Site, Verdict)> = sites.iter().zip(done.into_values()).collect();
-    println!("\n{}", table::markdown(&done, &judged));
+    println!("\n{}", table::markdown(&done, &known));
     scratch.plant(&[])?;
-    Ok(done.iter().filter(|(site, verdict)| is_left(site, verdict, &judged)).count())
+    Ok(done.iter().filter(|(site, verdict)| is_left(site, verdict, &known)).count())
 }
 
 /// Judges the next mutant that nobody has begun, until none is left.
-fn judge_all(
+fn evaluate_all(
     next: &AtomicUsize,
     count: usize,
-    judge: impl Fn(usize) -> Verdict,
-    said: Sender<(usize, Verdict)>,
+    evaluate: impl Fn(usize) -> Verdict,
+    sender: Sender<(usize, Verdict)>,
 ) {
     loop {
         let at = next.fetch_add(1, Relaxed);
-        if at >= count || said.send((at, judge(at))).is_err() {
+        if at >= count || sender.send((at, evaluate(at))).is_err() {
             return;
         }
     }
 }
 
 /// It lives, and nobody has called it harmless.
-fn is_left(site: &Site, verdict: &Verdict, judged: &Judged) -> bool {
-    matches!(verdict, Verdict::NotReached | Verdict::Survived(_)) && !judged.has(site)
+fn is_left(site: &Site, verdict: &Verdict, known: &KnownSurvivors) -> bool {
+    matches!(verdict, Verdict::NotReached | Verdict::Survived(_)) && !known.has(site)
 }
 
 fn bar(mutants: u64) -> ProgressBar {

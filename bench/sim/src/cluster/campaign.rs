@@ -5,7 +5,7 @@ use super::logbook::Logbook;
 use super::plan::{ClusterPlan, ClusterScenario, scenarios};
 use super::run::{ClusterVerdict, run};
 use super::shrink::shrink;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::report::{EventLog, Stats};
 use indicatif::ProgressBar;
 use std::io;
@@ -27,7 +27,7 @@ pub struct Campaign {
     /// No node is gone for longer at once.
     pub outage_max: Duration,
     /// Promises that are known to be broken, and not looked at.
-    pub except: Vec<Promise>,
+    pub except: Vec<Invariant>,
     /// Prints everything as it happens.
     pub trace: bool,
     /// Goes on after a seed that failed, without shrinking it.
@@ -123,7 +123,7 @@ impl Campaign {
     fn report(&self, verdict: &ClusterVerdict) {
         let violation = verdict.violation.as_ref().expect("only failures are told");
         println!("\nFAILED  {}\n        {violation}\nshrinking...", verdict.plan);
-        let (shrunk, tries) = shrink(&verdict.plan, violation.promise);
+        let (shrunk, tries) = shrink(&verdict.plan, violation.invariant);
         println!("SHRUNK  {} (in {tries} runs)", shrunk.plan);
         match &shrunk.violation {
             Some(violation) => println!("        {violation}\n"),

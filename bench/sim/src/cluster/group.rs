@@ -5,7 +5,7 @@ use super::producer::Progress;
 use super::scene::Scene;
 use super::{TOPIC, site};
 use crate::chance::Chance;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -69,7 +69,7 @@ impl Committer {
             let wait = self.chance.skewed(5, if self.scene.plan.are_restless { 40 } else { 300 });
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
-        while !self.scene.book.is_broken() && !self.look().await {
+        while !self.scene.book.has_violation() && !self.look().await {
             self.find_coordinator().await;
         }
         self.progress.is_settled.set(true);
@@ -150,7 +150,7 @@ impl Committer {
                 self.group.as_str(),
                 self.acked
             );
-            self.scene.report(Promise::CommitKept, what);
+            self.scene.report(Invariant::GroupOffsetKept, what);
         }
         true
     }

@@ -34,7 +34,7 @@ pub(super) async fn next_leader(scene: &Rc<Scene>, before: usize) -> Option<usiz
     let mut watchers: Vec<Guide> =
         (0..scene.plan.nodes).filter(|node| *node != before).map(watcher).collect();
     let until = scene.backend.now().plus(ELECTION_TIMEOUT);
-    while scene.backend.now() < until && !scene.book.is_broken() {
+    while scene.backend.now() < until && !scene.book.has_violation() {
         for watcher in &mut watchers {
             if let Some((node, epoch)) = watcher.leader_in_metadata().await
                 && node == watcher.at

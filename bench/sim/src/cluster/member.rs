@@ -78,7 +78,7 @@ impl Member {
 
     pub(super) async fn run(mut self) {
         // Members stay until everything is verified: when one ends, the others must share anew.
-        while !self.scene.book.is_broken() {
+        while !self.scene.book.has_violation() {
             // Where it is judged how soon all are served, nobody stays away or holds up the others by himself.
             let is_steady = self.scene.is_over() || self.scene.plan.is_one_by_one;
             if self.belonging.is_none() {

@@ -13,9 +13,9 @@
 //! - [`run`] lives a seed, [`shrink`] makes it small, [`campaign`] runs many, and keeps a `logbook` of them.
 
 pub mod campaign;
+mod checks;
 mod group;
 mod guide;
-mod judges;
 mod logbook;
 mod member;
 mod operator;

@@ -6,7 +6,7 @@ use super::producer::Progress;
 use super::scene::Scene;
 use super::{REQUEST_TIMEOUT, site};
 use crate::chance::Chance;
-use crate::oracle::{PartKey, ProducerKind, Promise, TopicKey, Wish};
+use crate::oracle::{Invariant, PartKey, ProducerKind, TopicKey, Wish};
 use crate::transport::{Dialect, KafkaClient};
 use flumen_io::IoBackend;
 use flumen_kafka::client::{Decodable, Encodable};
@@ -118,7 +118,7 @@ impl Operator {
     ) -> Option<(i16, bool)> {
         let certain = [codes::NONE, Code::TopicExists.kafka(), Code::UnknownTopic.kafka()];
         let mut is_first = true;
-        while !self.scene.book.is_broken() {
+        while !self.scene.book.has_violation() {
             let response: Option<A> = self.rpc.request(api, request, 2 * REQUEST_TIMEOUT).await;
             let code = response.and_then(&code_of);
             self.scene.log_verbose(|| format!("node {}: {api:?} of the operator: {code:?}", self.at + 1));
@@ -160,7 +160,7 @@ impl Operator {
             if is_first && tries == 0 {
                 let what =
                     format!("node {} refuses to make topic {name}, which is not there: {code}", self.at + 1);
-                return self.scene.report(Promise::DeletedComesBack, what);
+                return self.scene.report(Invariant::TopicExistence, what);
             }
             self.scene.backend.sleep(RETRY_BACKOFF).await;
             self.at = (self.at + 1) % self.scene.plan.nodes;
@@ -191,7 +191,7 @@ impl Operator {
         };
         if code != codes::NONE && is_first {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
-            return self.scene.report(Promise::DeletedComesBack, what);
+            return self.scene.report(Invariant::TopicExistence, what);
         }
         self.scene.log(|| format!("topic {name} is deleted"));
         self.scene.count("topics deleted", 1);
@@ -217,7 +217,7 @@ impl Operator {
         let response = self.request_with_retry(Api::IncrementalAlterConfigs, &request, code_of).await;
         if let Some((code, _)) = response.filter(|(code, _)| *code != codes::NONE) {
             let what = format!("node {} does not know topic {name}, which is there: {code}", self.at + 1);
-            return self.scene.report(Promise::DeletedComesBack, what);
+            return self.scene.report(Invariant::TopicExistence, what);
         }
         self.scene.count("topics altered", 1);
     }
@@ -290,7 +290,7 @@ impl Operator {
             self.scene.count("deletions of records", 1);
             if start < to {
                 let what = format!("{words} begins at {start} after a deletion up to {to}");
-                self.scene.report(Promise::LogStart, what);
+                self.scene.report(Invariant::LogStart, what);
             }
             self.progress.acked_at.set(self.now());
             return self.scene.note_start(key, start);

@@ -6,7 +6,7 @@ use super::stories::{STORIES, Story};
 use super::trouble::{Kind, Trouble, Whom};
 use super::{NODES, REQUEST_TIMEOUT};
 use crate::chance::Chance;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use flumen_io::mem::Aim;
 use std::fmt;
 use std::str::FromStr;
@@ -164,7 +164,7 @@ pub struct ClusterPlan {
     /// What happens, in this order.
     pub troubles: Vec<Trouble>,
     /// Promises that are known to be broken, and not looked at.
-    pub except: Vec<Promise>,
+    pub except: Vec<Invariant>,
 }
 
 impl ClusterPlan {

@@ -5,7 +5,7 @@ use super::guide::Guide;
 use super::scene::{Acked, Scene};
 use super::{TOPIC, site};
 use crate::chance::Chance;
-use crate::oracle::{ProducerKind, Promise};
+use crate::oracle::{Invariant, ProducerKind};
 use crate::payload::{RecordId, VALUE_BYTES_MIN};
 use bytes::Bytes;
 use flumen_io::{IoBackend, Mono};
@@ -105,7 +105,7 @@ impl Producer {
     }
 
     pub(super) async fn run(mut self) {
-        while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.is_broken()) {
+        while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.has_violation()) {
             if !self.has_identity().await || self.round().await == Turn::Elsewhere {
                 let wait = self.chance.below(self.back_off_ms + 1);
                 self.scene.backend.sleep(Duration::from_millis(wait)).await;
@@ -196,7 +196,7 @@ impl Producer {
                 "node {node} forgot the producer of {} of {TOPIC} {}: {why}",
                 self.open[0].ids[0], self.part
             );
-            self.scene.report(Promise::OnceOnly, what);
+            self.scene.report(Invariant::NoDuplicates, what);
         }
     }
 

@@ -3,13 +3,13 @@
 
 mod worker;
 
+use super::checks::Acquisitions;
 use super::guide::Guide;
-use super::judges::Acquisitions;
 use super::reader::{EARLIEST, LATEST, offset_of};
 use super::scene::Scene;
 use super::{HEALS_WITHIN, verify};
 use crate::chance::Chance;
-use crate::oracle::{Promise, Violation};
+use crate::oracle::{Invariant, Violation};
 use flumen_io::IoBackend;
 use flumen_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use flumen_kafka::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -50,17 +50,17 @@ fn guide(scene: &Rc<Scene>, topic: &'static str) -> Guide {
 async fn request_with_retry<T>(
     scene: &Rc<Scene>,
     topic: &'static str,
-    (promise, what): (Promise, &str),
+    (invariant, what): (Invariant, &str),
     mut attempt: impl AsyncFnMut(&mut Guide) -> Option<T>,
 ) -> Option<T> {
     let (mut guide, until) = (guide(scene, topic), scene.backend.now().plus(HEALS_WITHIN));
-    while !scene.book.is_broken() && scene.backend.now() < until {
+    while !scene.book.has_violation() && scene.backend.now() < until {
         match attempt(&mut guide).await {
             None => guide.look_elsewhere().await,
             found => return found,
         }
     }
-    scene.report(promise, format!("{topic} {what} within {HEALS_WITHIN:?}"));
+    scene.report(invariant, format!("{topic} {what} within {HEALS_WITHIN:?}"));
     None
 }
 
@@ -91,7 +91,7 @@ impl Queue {
             let _: CreateTopicsResponse = guide.request(Api::CreateTopics, &request).await?;
             verify::topics(scene, guide.node()).await.ok()?.remove(QUEUE)
         };
-        let id = request_with_retry(scene, QUEUE, (Promise::NodeServes, "is not made"), create).await?;
+        let id = request_with_retry(scene, QUEUE, (Invariant::NodeServes, "is not made"), create).await?;
         let acquisitions = RefCell::new(Acquisitions::new(DELIVERIES_MAX, LOCK));
         let queue = Rc::new(Queue { scene: scene.clone(), id, acquisitions, busy: Cell::new(workers + 1) });
         drop(scene.backend.spawn(queue.clone().feed()));
@@ -99,9 +99,9 @@ impl Queue {
         Some(queue)
     }
 
-    fn judge(&self, verdict: Result<(), Violation>) {
-        if let Err(Violation { promise, what }) = verdict {
-            self.scene.report(promise, format!("{QUEUE}: {what}"));
+    fn check(&self, verdict: Result<(), Violation>) {
+        if let Err(Violation { invariant, detail: what }) = verdict {
+            self.scene.report(invariant, format!("{QUEUE}: {what}"));
         }
     }
 
@@ -147,7 +147,7 @@ impl Queue {
         request_with_retry(
             scene,
             QUEUE,
-            (Promise::Heals, "frees nothing at once that a dead worker had"),
+            (Invariant::RecoversAfterFaults, "frees nothing at once that a dead worker had"),
             hand_on,
         )
         .await;
@@ -155,17 +155,21 @@ impl Queue {
             last.accept_all().await;
             (offset_of(guide, EARLIEST).await? == offset_of(guide, LATEST).await?).then_some(())
         };
-        request_with_retry(scene, QUEUE, (Promise::EmptyIsEmpty, "does not become empty"), empty).await;
+        request_with_retry(scene, QUEUE, (Invariant::EmptyQueueFreesDisk, "does not become empty"), empty)
+            .await;
         if !scene.until(HEALS_WITHIN, || self.stored().is_empty()).await {
-            scene
-                .report(Promise::EmptyIsEmpty, format!("{QUEUE} is empty, and {}", self.stored().join(", ")));
+            scene.report(
+                Invariant::EmptyQueueFreesDisk,
+                format!("{QUEUE} is empty, and {}", self.stored().join(", ")),
+            );
         }
         let read = async |guide: &mut Guide| dead_letters(scene, guide).await;
         if let Some(dead_letters) =
-            request_with_retry(scene, DEAD_LETTERS, (Promise::Heals, "cannot be read"), read).await
+            request_with_retry(scene, DEAD_LETTERS, (Invariant::RecoversAfterFaults, "cannot be read"), read)
+                .await
         {
             scene.count("queue: dead letters", dead_letters.len() as u64);
-            self.judge(self.acquisitions.borrow().emptied(&dead_letters));
+            self.check(self.acquisitions.borrow().emptied(&dead_letters));
         }
     }
 

@@ -5,7 +5,7 @@ use super::SERVES_ON_WITHIN;
 use super::guide::Guide;
 use super::scene::Scene;
 use crate::chance::Chance;
-use crate::oracle::{PartKey, Promise};
+use crate::oracle::{Invariant, PartKey};
 use crate::payload::{Reading, open};
 use bytes::Bytes;
 use flumen_io::IoBackend;
@@ -65,7 +65,7 @@ pub(super) async fn reread(scene: Rc<Scene>, part: u32) {
                 let what = format!(
                     "nobody has given {words} from {next} on for {waited:?}, and one disk has rotted"
                 );
-                return scene.report(Promise::ServesOn, what);
+                return scene.report(Invariant::AvailableDuringFault, what);
             }
         }
         scene.backend.sleep(Duration::from_millis(100)).await;
@@ -96,7 +96,7 @@ pub(super) async fn fetch(
     let node = guide.node();
     match response.error_code {
         codes::NONE => {
-            judge_end(scene, key, node, "a fetch", known, response.high_watermark as u64);
+            check_end(scene, key, node, "a fetch", known, response.high_watermark as u64);
             Some(take(
                 scene,
                 key,
@@ -114,7 +114,7 @@ pub(super) async fn fetch(
                 let what = format!(
                     "node {node} sends a reader of {words} away, who is at {next}, and all below {known} is acked or read"
                 );
-                scene.report(Promise::NeverBack, what);
+                scene.report(Invariant::NoOffsetReset, what);
             }
             None
         }
@@ -148,12 +148,12 @@ fn take(
 }
 
 /// What is acked or read lies before the end, whichever node says where that is.
-fn judge_end(scene: &Scene, key: PartKey, node: usize, what: &str, known: u64, end: u64) {
+fn check_end(scene: &Scene, key: PartKey, node: usize, what: &str, known: u64, end: u64) {
     if end < known {
         let (node, words) = (node + 1, scene.describe(key));
         let what =
             format!("{what} on node {node} says that {words} ends at {end}, and it ended at {known} before");
-        scene.report(Promise::EndStays, what);
+        scene.report(Invariant::EndOffsetMonotonic, what);
     }
     scene.note_end(key, end);
 }
@@ -168,13 +168,13 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
         if chance.one_in(1, 3) {
             let known = scene.start_of(key);
             if let Some(start) = offset_of(&mut guide, EARLIEST).await {
-                judge_start(&scene, key, guide.node(), known, start);
+                check_start(&scene, key, guide.node(), known, start);
             }
         } else {
             let known = scene.end_of(key);
             if let Some(end) = offset_of(&mut guide, LATEST).await {
                 scene.count("ends told", 1);
-                judge_end(&scene, key, guide.node(), "a look for the end", known, end);
+                check_end(&scene, key, guide.node(), "a look for the end", known, end);
             }
         }
         let wait = chance.skewed(5, if scene.plan.are_restless { 30 } else { 400 });
@@ -183,14 +183,14 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
 }
 
 /// What was deleted stays so, whichever node says where a partition begins.
-fn judge_start(scene: &Scene, key: PartKey, node: usize, known: u64, start: u64) {
+fn check_start(scene: &Scene, key: PartKey, node: usize, known: u64, start: u64) {
     scene.count("starts told", 1);
     if start < known {
         let (node, words) = (node + 1, scene.describe(key));
         let what = format!(
             "node {node} says that {words} begins at {start}, and all below {known} was deleted before"
         );
-        scene.report(Promise::NeverBack, what);
+        scene.report(Invariant::NoOffsetReset, what);
     }
     scene.note_start(key, start);
 }

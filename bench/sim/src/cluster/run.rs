@@ -1,7 +1,7 @@
 //! One seed from three empty disks to the last check.
 
+use super::checks::{Wanted, judge_copies};
 use super::group::Committer;
-use super::judges::{Wanted, judge_copies};
 use super::member::Member;
 use super::operator::Operator;
 use super::plan::ClusterPlan;
@@ -12,7 +12,7 @@ use super::shape::Architect;
 use super::site::{self, Site};
 use super::trouble::Trouble;
 use super::{FORMS_WITHIN, REPLICAS, SERVES_ON_WITHIN, TOPIC, guide::Guide, reader, verify};
-use crate::oracle::{Oracle, Promise, Violation};
+use crate::oracle::{Invariant, Oracle, Violation};
 use crate::report::{EventLog, Stats, counted};
 use crate::run::{DATA, faults, take_panic};
 use flumen_io::IoBackend;
@@ -72,13 +72,13 @@ pub fn run(plan: &ClusterPlan, event_log: EventLog) -> ClusterVerdict {
     let (lived, logged) = counted(verbose, || {
         catch_unwind(AssertUnwindSafe(|| {
             live(plan, &cluster, &machines, &book);
-            if !book.is_broken() {
+            if !book.has_violation() {
                 compare(plan, &machines, &book);
             }
         }))
     });
     if lived.is_err() {
-        book.oracle.borrow_mut().report(Promise::NoPanic, take_panic());
+        book.oracle.borrow_mut().report(Invariant::NoPanic, take_panic());
     }
     let (trace, events) = cluster.last_run().map_or((0, 0), |report| (report.trace, report.events));
     let mut stats = book.stats.take();
@@ -124,7 +124,7 @@ fn live(plan: &ClusterPlan, cluster: &MemCluster, machines: &[ClusterMachine], b
         conduct(&scene).await;
     };
     if let Err(error) = cluster.run(seed, script) {
-        book.oracle.borrow_mut().report(Promise::NodeServes, format!("the machines: {error}"));
+        book.oracle.borrow_mut().report(Invariant::NodeServes, format!("the machines: {error}"));
     }
 }
 
@@ -240,7 +240,7 @@ async fn serves_on(scene: &Rc<Scene>, steady: &[Rc<Progress>], trouble: Trouble)
             "{} clients are not served {SERVES_ON_WITHIN:?} after {description} began: {why:?}",
             why.len()
         );
-        scene.report(Promise::ServesOn, what);
+        scene.report(Invariant::AvailableDuringFault, what);
     }
     under_way.await;
 }
@@ -258,7 +258,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
     let until = scene.backend.now().plus(FORMS_WITHIN);
     let mut guide = Guide::new(scene, "operator", scene.key(0));
     let mut refusal = "no node is ready".to_string();
-    while scene.backend.now() < until && !scene.book.is_broken() {
+    while scene.backend.now() < until && !scene.book.has_violation() {
         if scene.used().all(|site| site.is_ready()) {
             match create(scene, &mut guide).await {
                 Ok(()) => {
@@ -272,7 +272,7 @@ async fn forms(scene: &Rc<Scene>) -> bool {
         }
         scene.backend.sleep(Duration::from_millis(50)).await;
     }
-    scene.report(Promise::NodeServes, format!("no cluster with a topic after {FORMS_WITHIN:?}: {refusal}"));
+    scene.report(Invariant::NodeServes, format!("no cluster with a topic after {FORMS_WITHIN:?}: {refusal}"));
     false
 }
 
@@ -316,11 +316,11 @@ fn compare(plan: &ClusterPlan, machines: &[ClusterMachine], book: &Book) {
             Ok(copies) => found.push(Some(copies)),
             Err(error) => {
                 let what = format!("{} cannot be read when it is over: {error}", machine.name());
-                return book.oracle.borrow_mut().report(Promise::DamageReported, what);
+                return book.oracle.borrow_mut().report(Invariant::CorruptionReported, what);
             }
         }
     }
-    let mut report = |promise, what| book.oracle.borrow_mut().report(promise, what);
+    let mut report = |invariant, what| book.oracle.borrow_mut().report(invariant, what);
     let compared = judge_copies(&found, &wanted, REPLICAS, &mut report);
     book.stats.borrow_mut().count("bytes that two nodes have alike", compared);
 }

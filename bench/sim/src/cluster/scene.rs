@@ -1,11 +1,11 @@
 //! What all who take part in a cluster's seed share: the machines, the judges, the counts and the story. What is known outlives
 //! the run.
 
-use super::judges::{Disks, Terms};
+use super::checks::{Disks, Terms};
 use super::plan::ClusterPlan;
 use super::site::Site;
 use super::{REPLICAS, TOPIC};
-use crate::oracle::{Oracle, PartKey, ProducerKind, Promise, Sent, TopicKey, Wish};
+use crate::oracle::{Invariant, Oracle, PartKey, ProducerKind, Sent, TopicKey, Wish};
 use crate::payload::{RecordId, value};
 use crate::report::{EventLog, Stats};
 use flumen_io::IoBackend;
@@ -28,11 +28,11 @@ pub(super) struct Book {
     /// Machines that are no part of the cluster in the end.
     pub(super) unused: RefCell<Vec<usize>>,
     /// Promises that are known to be broken, and not looked at.
-    except: Vec<Promise>,
+    except: Vec<Invariant>,
 }
 
 impl Book {
-    pub(super) fn new(event_log: EventLog, except: &[Promise]) -> Book {
+    pub(super) fn new(event_log: EventLog, except: &[Invariant]) -> Book {
         Book {
             except: except.to_vec(),
             oracle: RefCell::default(),
@@ -44,7 +44,7 @@ impl Book {
         }
     }
 
-    pub(super) fn is_broken(&self) -> bool {
+    pub(super) fn has_violation(&self) -> bool {
         self.oracle.borrow().violation().is_some()
     }
 }
@@ -232,7 +232,7 @@ impl Scene {
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.is_over.get() || self.book.is_broken()
+        self.is_over.get() || self.book.has_violation()
     }
 
     /// Lets producers end what they have begun.
@@ -255,22 +255,22 @@ impl Scene {
         self.book.stats.borrow_mut().count(what, times);
     }
 
-    pub(super) fn report(&self, promise: Promise, what: String) {
-        if self.book.except.contains(&promise) {
-            return self.count(&format!("known: {promise}"), 1);
+    pub(super) fn report(&self, invariant: Invariant, what: String) {
+        if self.book.except.contains(&invariant) {
+            return self.count(&format!("known: {invariant}"), 1);
         }
-        self.log(|| format!("BROKEN {promise}: {what}"));
-        self.book.oracle.borrow_mut().report(promise, what);
+        self.log(|| format!("BROKEN {invariant}: {what}"));
+        self.book.oracle.borrow_mut().report(invariant, what);
     }
 
     /// Waits; false when a promise was broken meanwhile.
     pub(super) async fn wait(&self, time: Duration) -> bool {
         const POLL_INTERVAL: Duration = Duration::from_millis(20);
         let until = self.backend.now().plus(time);
-        while self.backend.now() < until && !self.book.is_broken() {
+        while self.backend.now() < until && !self.book.has_violation() {
             self.backend.sleep(POLL_INTERVAL.min(until.since(self.backend.now()))).await;
         }
-        !self.book.is_broken()
+        !self.book.has_violation()
     }
 
     /// Waits until something holds, at most so long, and as long as no promise is broken.
@@ -310,7 +310,7 @@ impl Scene {
         if !(acked.is_first || self.is_fresh(acked)) {
             return;
         }
-        self.judge_disks(acked);
+        self.check_durability(acked);
         if !acked.is_first {
             return;
         }
@@ -321,7 +321,7 @@ impl Scene {
                 "node {node} acked {} while {gone} nodes were away, and the topic wants {wanted} replicas",
                 acked.ids[0]
             );
-            self.report(Promise::MinInSync, what);
+            self.report(Invariant::MinInSync, what);
         }
     }
 
@@ -334,7 +334,7 @@ impl Scene {
     }
 
     /// Whoever acks a batch says that most of its replicas have it for good.
-    fn judge_disks(&self, acked: &Acked) {
+    fn check_durability(&self, acked: &Acked) {
         self.look_at_disks();
         let has = |site: &&Rc<Site>| {
             // The ack may have been on its way when the disk went.
@@ -357,7 +357,7 @@ impl Scene {
                 acked.part,
                 acked.base
             );
-            self.report(Promise::MajorityHasIt, what);
+            self.report(Invariant::DurableOnMajority, what);
         }
     }
 
@@ -372,7 +372,7 @@ impl Scene {
             let describe = self.describe(key);
             let what =
                 format!("{describe} has two leaders in term {epoch}: nodes {} and {}", other + 1, node + 1);
-            self.report(Promise::OneLeader, what);
+            self.report(Invariant::OneLeaderPerTerm, what);
         }
     }
 }

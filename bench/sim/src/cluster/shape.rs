@@ -7,7 +7,7 @@ use super::stories::story;
 use super::trouble::{Kind, Trouble, Whom};
 use super::{REPLICAS, TOPIC, site};
 use crate::chance::Chance;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
 use flumen_model::cluster::{Order, Progress};
@@ -278,7 +278,7 @@ impl Architect {
             scene.wait(POLL_INTERVAL).await.then_some(())?;
         }
         scene.report(
-            Promise::Heals,
+            Invariant::RecoversAfterFaults,
             format!("the cluster does not come to its new shape within {DONE_WITHIN:?}: {last}"),
         );
         None
@@ -287,7 +287,7 @@ impl Architect {
     async fn expect(&self, wrong: &str, is_so: impl Fn() -> bool) -> Option<()> {
         let holds = self.scene.until(DONE_WITHIN, is_so).await;
         if !holds {
-            self.scene.report(Promise::Heals, format!("{wrong} within {DONE_WITHIN:?}"));
+            self.scene.report(Invariant::RecoversAfterFaults, format!("{wrong} within {DONE_WITHIN:?}"));
         }
         holds.then_some(())
     }

@@ -3,14 +3,14 @@
 
 use super::plan::ClusterPlan;
 use super::run::{ClusterVerdict, run};
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::report::EventLog;
 
 /// Tries at most.
 const TRIES_MAX: usize = 60;
 
 struct Shrinking {
-    promise: Promise,
+    invariant: Invariant,
     best: ClusterPlan,
     tries: usize,
 }
@@ -23,7 +23,7 @@ impl Shrinking {
         }
         self.tries += 1;
         let verdict = run(&plan, EventLog::silent());
-        let same = verdict.violation.is_some_and(|violation| violation.promise == self.promise);
+        let same = verdict.violation.is_some_and(|violation| violation.invariant == self.invariant);
         if same {
             self.best = plan;
         }
@@ -56,8 +56,8 @@ fn without(plan: &ClusterPlan, from: usize, count: usize) -> ClusterPlan {
 }
 
 /// Shrinks a plan that broke a promise, and runs the result once more with its story. Says in how many runs.
-pub fn shrink(plan: &ClusterPlan, promise: Promise) -> (ClusterVerdict, usize) {
-    let mut shrinking = Shrinking { promise, best: plan.clone(), tries: 0 };
+pub fn shrink(plan: &ClusterPlan, invariant: Invariant) -> (ClusterVerdict, usize) {
+    let mut shrinking = Shrinking { invariant, best: plan.clone(), tries: 0 };
     shrinking.fewer_troubles();
     let best = shrinking.best.clone();
     shrinking.fails(ClusterPlan { partitions: 1, ..best });

@@ -3,7 +3,7 @@
 use super::TOPIC;
 use super::plan::{ClusterPlan, Slowness};
 use super::scene::Scene;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::run::DATA;
 use flumen_io::IoBackend;
 use flumen_io::mem::{Aim, Chance, ClusterMachine, Faults, MemBackend, MemProcess};
@@ -325,7 +325,7 @@ impl Site {
                 scene.log(|| format!("node {node} gives up: {:?} {error}", error.code));
                 if !self.excused.get() && !self.is_dismissed() {
                     scene.report(
-                        Promise::NodeServes,
+                        Invariant::NodeServes,
                         format!("node {node} gave up: {:?} {error}", error.code),
                     );
                 }

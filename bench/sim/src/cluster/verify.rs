@@ -7,7 +7,7 @@ use super::reader::{EARLIEST, LATEST, fetch, offset_of};
 use super::scene::Scene;
 use super::site::{self, Site};
 use super::{HEALS_WITHIN, REPLICAS, queue};
-use crate::oracle::{Health, Memory, PartKey, Promise, Whole};
+use crate::oracle::{Health, Invariant, Memory, PartKey, Whole};
 use crate::payload::Reading;
 use flumen_io::IoBackend;
 use flumen_kafka::Api;
@@ -30,7 +30,7 @@ pub(super) async fn all_are_served(scene: &Rc<Scene>, clients: &[Rc<Progress>]) 
         let waiting = clients.iter().filter(|client| client.acked_at.get() <= healed_at);
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
         scene.report(
-            Promise::Heals,
+            Invariant::RecoversAfterFaults,
             format!("{HEALS_WITHIN:?} after all troubles {} clients are not served: {why:?}", why.len()),
         );
     }
@@ -43,7 +43,10 @@ pub(super) async fn all_is_settled(scene: &Rc<Scene>, clients: &[Rc<Progress>]) 
     if !scene.until(HEALS_WITHIN, || clients.iter().all(|client| client.is_settled.get())).await {
         let waiting = clients.iter().filter(|client| !client.is_settled.get());
         let why: Vec<_> = waiting.map(|client| client.refusal.borrow().clone()).collect();
-        scene.report(Promise::Heals, format!("clients do not learn what became of what they sent: {why:?}"));
+        scene.report(
+            Invariant::RecoversAfterFaults,
+            format!("clients do not learn what became of what they sent: {why:?}"),
+        );
     }
 }
 
@@ -71,16 +74,16 @@ pub(super) async fn all_have_everything(scene: &Rc<Scene>) {
     loop {
         let lacking = look(scene).await;
         let found = [
-            (Promise::CatchesUp, lacking.behind),
-            (Promise::JournalsFree, lacking.crowded),
-            (Promise::Heals, lacking.left),
+            (Invariant::CatchesUp, lacking.behind),
+            (Invariant::JournalsReclaimed, lacking.crowded),
+            (Invariant::RecoversAfterFaults, lacking.left),
         ];
-        if found.iter().all(|(_, what)| what.is_empty()) || scene.book.is_broken() {
+        if found.iter().all(|(_, what)| what.is_empty()) || scene.book.has_violation() {
             return;
         }
         if scene.backend.now() >= until {
-            for (promise, what) in found.into_iter().filter(|(_, what)| !what.is_empty()) {
-                scene.report(promise, format!("{HEALS_WITHIN:?} after all troubles {}", what.join(", ")));
+            for (invariant, what) in found.into_iter().filter(|(_, what)| !what.is_empty()) {
+                scene.report(invariant, format!("{HEALS_WITHIN:?} after all troubles {}", what.join(", ")));
             }
             return;
         }
@@ -206,10 +209,13 @@ pub(super) async fn all_is_there(scene: &Rc<Scene>) {
         let until = scene.backend.now().plus(HEALS_WITHIN);
         let mut guide = Guide::new(scene, "verifier", key);
         guide.connect_to(scene.leader());
-        while !read_whole(scene, &mut guide).await && !scene.book.is_broken() {
+        while !read_whole(scene, &mut guide).await && !scene.book.has_violation() {
             if scene.backend.now() >= until {
                 let words = scene.describe(key);
-                scene.report(Promise::Heals, format!("{words} cannot be read after all troubles"));
+                scene.report(
+                    Invariant::RecoversAfterFaults,
+                    format!("{words} cannot be read after all troubles"),
+                );
                 return;
             }
             guide.look_elsewhere().await;

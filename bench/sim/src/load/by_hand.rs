@@ -5,7 +5,7 @@
 use super::producer::one_record;
 use super::{Place, is_quiet, places, some_place};
 use crate::chance::Chance;
-use crate::oracle::{PartKey, ProducerKind, Promise, Sent};
+use crate::oracle::{Invariant, PartKey, ProducerKind, Sent};
 use crate::payload::{RecordId, value};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
@@ -138,7 +138,7 @@ impl ByHandAtWork {
             Response::Refused(error) if error.code == Code::OutOfOrderSequence => {
                 let (key, sequence) = (place.key, partition_state.next_sequence);
                 let what = format!("{key} refuses sequence {sequence}, all before it are acked: {error}");
-                self.shared.report(Promise::OnceOnly, what);
+                self.shared.report(Invariant::NoDuplicates, what);
                 false
             }
             Response::Refused(_) | Response::Lost => false,
@@ -159,7 +159,7 @@ impl ByHandAtWork {
         if let Some(again) = again {
             let what =
                 format!("{} has {} at {offset}, and answers its repeat with {again}", place.key, acked.id);
-            self.shared.report(Promise::OnceOnly, what);
+            self.shared.report(Invariant::NoDuplicates, what);
         }
     }
 
@@ -177,7 +177,7 @@ impl ByHandAtWork {
             Response::Ok(_) => {
                 let what =
                     format!("{} takes sequence {sequence}, and the one before it is missing", place.key);
-                self.shared.report(Promise::Order, what);
+                self.shared.report(Invariant::ProducerOrder, what);
             }
             Response::Refused(_) => self.shared.count("gaps refused", 1),
             // It may come late, when the gap is filled.

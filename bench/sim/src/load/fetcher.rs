@@ -3,7 +3,7 @@
 
 use super::{Place, some_place};
 use crate::chance::Chance;
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::payload::{Reading, open};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
@@ -124,7 +124,7 @@ impl Fetcher {
             let seen = batch.records.last();
             let what =
                 format!("{} names offset {offset} for {time}, and its batch is older: {seen:?}", place.key);
-            self.shared.report(Promise::SeekByTime, what);
+            self.shared.report(Invariant::SeekByTime, what);
         }
         if offset > 0
             && let Some(batch) = self.fetch(place, offset - 1, 1, 0).await
@@ -132,7 +132,7 @@ impl Fetcher {
             && seen.timestamp >= time
         {
             let what = format!("{} names offset {offset} for {time}, and {seen:?} is before it", place.key);
-            self.shared.report(Promise::SeekByTime, what);
+            self.shared.report(Invariant::SeekByTime, what);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Looks at the node's directory itself: what a deleted topic had on disk must go, whoever was killed while it went. Reads
 //! names alone, never what is in files.
 
-use crate::oracle::{HEALS_WITHIN, Promise};
+use crate::oracle::{HEALS_WITHIN, Invariant};
 use crate::run::DATA;
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
@@ -30,7 +30,7 @@ pub async fn are_deleted(backend: &MemBackend, shared: &Shared) {
         }
         if backend.now() >= until {
             let what = format!("deleted topics still have files after {HEALS_WITHIN:?}: {left:?}");
-            return shared.report(Promise::Heals, what);
+            return shared.report(Invariant::RecoversAfterFaults, what);
         }
         backend.sleep(Duration::from_millis(500)).await;
     }

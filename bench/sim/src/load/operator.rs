@@ -3,7 +3,7 @@
 
 use super::{some_place, verify};
 use crate::chance::Chance;
-use crate::oracle::{Memory, Promise, TopicKey, TopicState, Wish};
+use crate::oracle::{Invariant, Memory, TopicKey, TopicState, Wish};
 use crate::sim::Shared;
 use crate::transport::{NativeClient, Response};
 use flumen_io::IoBackend;
@@ -121,7 +121,7 @@ impl Operator {
                 self.shared.lock().oracle.topics.refused(key, self.backend.now().0);
                 if error.code == Code::TopicExists {
                     let what = format!("topic {name} is there, and was deleted or never made");
-                    self.shared.report(Promise::DeletedComesBack, what);
+                    self.shared.report(Invariant::TopicExistence, what);
                 }
             }
             Response::Refused(_) | Response::Lost => {}
@@ -167,7 +167,7 @@ impl Operator {
             Response::Refused(error) if error.code == Code::UnknownTopic => {
                 if before == TopicState::Live {
                     let what = format!("topic {name} is gone, and nobody deleted it");
-                    self.shared.report(Promise::DeletedComesBack, what);
+                    self.shared.report(Invariant::TopicExistence, what);
                 }
                 self.shared.lock().oracle.topics.deleted(key, now);
             }
@@ -215,7 +215,7 @@ impl Operator {
             self.shared.count("trims", 1);
             if reply.log_start.0 < to {
                 let what = format!("{} starts at {} after a trim to {to}", place.key, reply.log_start);
-                self.shared.report(Promise::LogStart, what);
+                self.shared.report(Invariant::LogStart, what);
             }
         }
     }

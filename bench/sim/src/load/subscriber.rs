@@ -3,7 +3,7 @@
 
 use super::settings;
 use crate::chance::Chance;
-use crate::oracle::{PartKey, Promise, ReaderId};
+use crate::oracle::{Invariant, PartKey, ReaderId};
 use crate::payload::id_of;
 use crate::plan::{Client, Plan};
 use crate::sim::Shared;
@@ -145,7 +145,7 @@ impl SubscriberAtWork {
                 let what = format!(
                     "{who} gets nothing more of {key}: it stands at {at:?}, and there is more up to {end}"
                 );
-                return self.shared.report(Promise::Heals, what);
+                return self.shared.report(Invariant::RecoversAfterFaults, what);
             }
             self.read_some();
             if self.state().stale {

@@ -2,7 +2,7 @@
 //! again where a fault came between; where nothing answers, nothing is judged, and the caller is told.
 
 use super::{Place, fetcher::reports_corruption, places};
-use crate::oracle::{Health, Known, Listed, Promise, Whole};
+use crate::oracle::{Health, Invariant, Known, Listed, Whole};
 use crate::payload::{Reading, open};
 use crate::scenario::Fault;
 use crate::sim::Shared;
@@ -116,7 +116,7 @@ fn check_corruption_has_cause(shared: &Shared, place: &Place, whole: &Whole) {
         && !causes.iter().any(|cause| shared.lock().plan.has(*cause))
     {
         let what = format!("{} is called damaged, and nothing has damaged it: {said}", place.key);
-        shared.report(Promise::DamageReported, what);
+        shared.report(Invariant::CorruptionReported, what);
     }
 }
 

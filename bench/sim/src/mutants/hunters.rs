@@ -2,7 +2,7 @@
 //! with all mutants in them, like the tests.
 
 use super::build::Site;
-use super::judge::{MEMORY_KIB, Verdict};
+use super::evaluate::{MEMORY_KIB, Verdict};
 use super::switch;
 use crate::planted::chase::{arguments, watch};
 use crate::planted::patch::Run;
@@ -39,7 +39,7 @@ impl Hunters {
     ///
     /// # Errors
     /// A simulator cannot be started.
-    pub fn judge(&self, site: &Site, number: u32, verdict: Verdict) -> Result<Verdict, String> {
+    pub fn evaluate(&self, site: &Site, number: u32, verdict: Verdict) -> Result<Verdict, String> {
         if !matches!(verdict, Verdict::NotReached | Verdict::Survived(_)) {
             return Ok(verdict);
         }
@@ -51,8 +51,8 @@ impl Hunters {
             command.arg(hunter).args(arguments(run, (1, last), self.steps));
             command.env(switch::ON, number.to_string());
             if let Some((seed, found)) = watch(command, run, (1, last), SEED_WITHIN, &|_| {})? {
-                let (run, scenario, promise) = (run.name(), found.scenario, found.promise);
-                return Ok(Verdict::Killed(format!("{run} seed {seed}, {scenario}: {promise}")));
+                let (run, scenario, invariant) = (run.name(), found.scenario, found.invariant);
+                return Ok(Verdict::Killed(format!("{run} seed {seed}, {scenario}: {invariant}")));
             }
         }
         Ok(verdict)

@@ -3,9 +3,9 @@
 //! It finds and judges; which survivors matter is for a person to say, in `bench/sim/mutants.txt`.
 
 pub mod build;
+pub mod evaluate;
 pub mod find;
 pub mod hunters;
-pub mod judge;
 pub mod switch;
 pub mod table;
 pub mod weave;

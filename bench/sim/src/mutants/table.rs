@@ -1,25 +1,25 @@
 //! What came of the mutants: counts by folder, and which survivors a person has judged already. Pure.
 
 use super::build::Site;
-use super::judge::Verdict;
+use super::evaluate::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Survivors that change nothing that is promised, each with the reason.
 #[derive(Clone, Debug, Default)]
-pub struct Judged(BTreeSet<String>);
+pub struct KnownSurvivors(BTreeSet<String>);
 
-impl Judged {
+impl KnownSurvivors {
     /// Reads lines `FILE FUNCTION: WHAT # WHY`, as survivors are printed, with a reason behind.
     ///
     /// # Errors
     /// A line without a reason.
-    pub fn parse(text: &str) -> Result<Judged, String> {
+    pub fn parse(text: &str) -> Result<KnownSurvivors, String> {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let known = lines.map(|line| match line.rsplit_once(" # ") {
             Some((mutant, _)) => Ok(mutant.trim_end().to_string()),
             None => Err(format!("no reason stands behind: {line}")),
         });
-        Ok(Judged(known.collect::<Result<_, _>>()?))
+        Ok(KnownSurvivors(known.collect::<Result<_, _>>()?))
     }
 
     /// Whether a person has called this mutant harmless.
@@ -38,7 +38,7 @@ struct Counts {
 }
 
 /// The table as Markdown: a row for each folder, and one for all.
-pub fn markdown(done: &[(&Site, Verdict)], judged: &Judged) -> String {
+pub fn markdown(done: &[(&Site, Verdict)], known: &KnownSurvivors) -> String {
     let mut folders: BTreeMap<String, Counts> = BTreeMap::new();
     for (site, verdict) in done.iter().filter(|(_, verdict)| *verdict != Verdict::Unfit) {
         let folder = site.file.parent().unwrap_or(&site.file).display().to_string();
@@ -47,7 +47,7 @@ pub fn markdown(done: &[(&Site, Verdict)], judged: &Judged) -> String {
             counts.made += 1;
             counts.reached += u32::from(*verdict != Verdict::NotReached);
             counts.killed += u32::from(matches!(verdict, Verdict::Killed(_)));
-            counts.equivalent += u32::from(!matches!(verdict, Verdict::Killed(_)) && judged.has(site));
+            counts.equivalent += u32::from(!matches!(verdict, Verdict::Killed(_)) && known.has(site));
         }
     }
     let mut out =

@@ -1,8 +1,8 @@
 //! What was acked is there. The one exemption: quorum-memory's own acks after a crash, which `Part::crash` takes back.
 
 use super::Whole;
+use super::invariant::{Findings, Invariant};
 use super::part::{Evidence, Part};
-use super::promise::{Findings, Promise};
 use std::collections::BTreeSet;
 
 /// A partition was read whole: everything that is known to be in it was there.
@@ -24,7 +24,7 @@ pub(super) fn nothing_lost(part: &mut Part, whole: &Whole, findings: &mut Findin
                 "{key} lost {} at {offset} ({how}); it goes from {} to {}",
                 placed.id, whole.log_start, whole.read_to
             );
-            return findings.report(Promise::AckedIsThere, what);
+            return findings.report(Invariant::AckedRecordsPresent, what);
         }
     }
     // Where it lies nobody knows; while nothing was ever removed it must have been met.
@@ -33,6 +33,6 @@ pub(super) fn nothing_lost(part: &mut Part, whole: &Whole, findings: &mut Findin
         && !whole.health.is_corrupt()
         && let Some(id) = part.somewhere.first()
     {
-        findings.report(Promise::AckedIsThere, format!("{key} acked {id} and does not have it"));
+        findings.report(Invariant::AckedRecordsPresent, format!("{key} acked {id} and does not have it"));
     }
 }

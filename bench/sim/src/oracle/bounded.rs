@@ -1,7 +1,7 @@
 //! Memory and recovery are bounded: what a node keeps in memory by its limits, what it reads before it serves by the
 //! size of its journals, never by the bytes that it stores.
 
-use super::promise::{Findings, Promise};
+use super::invariant::{Findings, Invariant};
 use std::time::Duration;
 
 /// Percent of the journals' bytes: they are read twice, and as much once that they refer to; their heads and the newest blocks of
@@ -36,10 +36,11 @@ pub(super) fn recovery(recovery: &Recovery, findings: &mut Findings) {
     let Recovery { bytes_read, journal_bytes, took, unhindered } = *recovery;
     if bytes_read * 100 > READ_PERCENT_MAX * journal_bytes {
         let what = format!("a recovery read {bytes_read} bytes; its journals have {journal_bytes}");
-        findings.report(Promise::Bounded, what);
+        findings.report(Invariant::BoundedResources, what);
     }
     if unhindered && took > RECOVERS_WITHIN {
-        findings.report(Promise::Bounded, format!("a recovery took {took:?}, and nothing kept it"));
+        findings
+            .report(Invariant::BoundedResources, format!("a recovery took {took:?}, and nothing kept it"));
     }
 }
 
@@ -49,6 +50,6 @@ pub(super) fn memory(memory: &Memory, findings: &mut Findings) {
             "a shard holds {} bytes of batches; its limits allow {}",
             memory.cached_bytes, memory.allowed_bytes
         );
-        findings.report(Promise::Bounded, what);
+        findings.report(Invariant::BoundedResources, what);
     }
 }

@@ -1,15 +1,15 @@
 //! Nothing is read beyond the commit index, and the commit index never runs back.
 
 use super::Whole;
+use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use super::promise::{Findings, Promise};
 use crate::payload::Reading;
 
 /// An answer to a fetch.
 pub(super) fn read(key: PartKey, high_watermark: u64, reading: &Reading, findings: &mut Findings) {
     if let Some((_, behind)) = reading.batches.last().filter(|(_, behind)| *behind > high_watermark) {
         let what = format!("{key} gave records up to {behind} with a high watermark of {high_watermark}");
-        findings.report(Promise::CommitIndex, what);
+        findings.report(Invariant::CommitIndex, what);
     }
 }
 
@@ -20,12 +20,12 @@ pub(super) fn watermark(part: &mut Part, whole: &Whole, findings: &mut Findings)
             "{} ends at {}, but everything below {} was acked durably or read",
             part.key, whole.high_watermark, whole.known.end
         );
-        findings.report(Promise::CommitIndex, what);
+        findings.report(Invariant::CommitIndex, what);
     }
     if whole.log_start > whole.high_watermark {
         let what =
             format!("{} starts at {}, beyond its end at {}", part.key, whole.log_start, whole.high_watermark);
-        findings.report(Promise::CommitIndex, what);
+        findings.report(Invariant::CommitIndex, what);
     }
     part.end = part.end.max(whole.high_watermark.min(whole.read_to));
 }

@@ -2,8 +2,8 @@
 //! damaged; then, and only then, may records be missing from there on.
 
 use super::Whole;
+use super::invariant::{Findings, Invariant};
 use super::part::Part;
-use super::promise::{Findings, Promise};
 
 /// What the node says of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -25,20 +25,20 @@ impl Health {
 }
 
 /// A partition was read as far as it went.
-pub(super) fn judge(part: &mut Part, whole: &Whole, findings: &mut Findings) {
+pub(super) fn check(part: &mut Part, whole: &Whole, findings: &mut Findings) {
     match &whole.health {
         Health::Corrupt(_) => part.corrupt = true,
         Health::Unreadable(why) => {
             let what =
                 format!("{} cannot be read at {}, and is not called damaged: {why}", part.key, whole.read_to);
-            findings.report(Promise::DamageReported, what);
+            findings.report(Invariant::CorruptionReported, what);
         }
         Health::Whole if whole.read_to < whole.high_watermark => {
             let what = format!(
                 "{} is called whole and ends at {} below its high watermark {}",
                 part.key, whole.read_to, whole.high_watermark
             );
-            findings.report(Promise::DamageReported, what);
+            findings.report(Invariant::CorruptionReported, what);
         }
         Health::Whole => {}
     }

@@ -1,8 +1,8 @@
 //! Subscribers: each gets every record of a partition once, in order, from where it began. A gap is judged when the log
 //! start is known, for only that excuses it.
 
+use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use super::promise::{Findings, Promise};
 use std::collections::BTreeMap;
 
 /// A subscriber's name, never used again.
@@ -57,7 +57,7 @@ impl Readers {
         match next {
             Some(next) if offset < next => {
                 let what = format!("subscriber {} of {key} got {offset} after {}", id.0, next - 1);
-                findings.report(Promise::OnceOnly, what);
+                findings.report(Invariant::NoDuplicates, what);
             }
             Some(next) if offset > next => part.skipped.push((next, offset)),
             _ => {}

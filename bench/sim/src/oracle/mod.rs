@@ -6,25 +6,25 @@ mod bounded;
 mod commit;
 mod corruption;
 mod delivery;
+mod duplicates;
 mod groups;
-mod healing;
+mod invariant;
 mod ledger;
+mod liveness;
 mod offsets;
 mod order;
 mod part;
-mod promise;
 mod subscriptions;
 mod topics;
-mod twice;
 
 pub use bounded::{Memory, Recovery};
 pub use corruption::Health;
 pub use delivery::ReaderId;
 pub use groups::{CommitId, Credentials, Groups, Named};
-pub use healing::HEALS_WITHIN;
+pub use invariant::{Findings, Invariant, Violation};
 pub use ledger::{ProducerKind, Sent};
+pub use liveness::HEALS_WITHIN;
 pub use part::{Evidence, Known, PartKey};
-pub use promise::{Findings, Promise, Violation};
 pub use topics::{Listed, TopicIncarnation, TopicKey, TopicState, Wish};
 
 use crate::payload::{Reading, RecordId};
@@ -67,9 +67,9 @@ pub struct Whole {
 
 impl Oracle {
     /// The judge of a node whose disk lies: of it less is promised.
-    pub fn over_lies() -> Oracle {
+    pub fn for_lying_disk() -> Oracle {
         let mut oracle = Oracle::default();
-        oracle.findings.only(promise::OVER_LIES);
+        oracle.findings.only(invariant::WITH_LYING_DISK);
         oracle
     }
 
@@ -79,14 +79,16 @@ impl Oracle {
     }
 
     /// Takes note of something that only the caller can see.
-    pub fn report(&mut self, promise: Promise, what: String) {
-        self.findings.report(promise, what);
+    pub fn report(&mut self, invariant: Invariant, what: String) {
+        self.findings.report(invariant, what);
     }
 
     /// A record's fate was told: it is acked, with its offset where that is known.
     pub fn acked(&mut self, id: RecordId, name: &str, number: u32, offset: Option<u64>, now: u64) {
         let Some(sent) = self.ledger.settle(id, now) else {
-            return self.findings.report(Promise::NobodySent, format!("{id} was acked and nobody sent it"));
+            return self
+                .findings
+                .report(Invariant::NoPhantomRecords, format!("{id} was acked and nobody sent it"));
         };
         let at = self.topics.candidates(name, number, sent.at, now);
         let key = match (sent.home, at.as_slice()) {
@@ -94,7 +96,7 @@ impl Oracle {
             (None, [one]) => *one,
             (None, []) => {
                 let what = format!("{id} was acked by {name} {number}, and there was no such partition");
-                return self.findings.report(Promise::DeletedComesBack, what);
+                return self.findings.report(Invariant::TopicExistence, what);
             }
             // Which life of the name has it will show when it is read.
             (None, _) => return,
@@ -124,8 +126,10 @@ impl Oracle {
     pub fn producer_forgotten(&mut self, id: RecordId, why: &str) {
         let Some(sent) = self.ledger.sent(id) else { return };
         if !self.topics.may_forget(&sent.topic) {
-            self.findings
-                .report(Promise::OnceOnly, format!("{} forgot the producer of {id}: {why}", sent.topic));
+            self.findings.report(
+                Invariant::NoDuplicates,
+                format!("{} forgot the producer of {id}: {why}", sent.topic),
+            );
         }
     }
 
@@ -133,7 +137,7 @@ impl Oracle {
     pub fn fetched(&mut self, key: PartKey, wanted: u64, high_watermark: u64, reading: &Reading, now: u64) {
         if let Some(what) = &reading.broken {
             let what = format!("{key} served broken bytes at {wanted}: {what}");
-            self.findings.report(Promise::DamageServed, what);
+            self.findings.report(Invariant::CorruptionNotServed, what);
         }
         offsets::dense(key, wanted, reading, &mut self.findings);
         commit::read(key, high_watermark, reading, &mut self.findings);
@@ -147,19 +151,21 @@ impl Oracle {
     fn seen(&mut self, key: PartKey, offset: u64, id: Option<RecordId>, now: u64) {
         let Some(id) = id else {
             let what = format!("{key} has bytes at {offset} that no record has");
-            return self.findings.report(Promise::DamageServed, what);
+            return self.findings.report(Invariant::CorruptionNotServed, what);
         };
         let Some(sent) = self.ledger.sent(id).cloned() else {
             let what = format!("{key} has {id} at {offset}, and nobody sent it");
-            return self.findings.report(Promise::NobodySent, what);
+            return self.findings.report(Invariant::NoPhantomRecords, what);
         };
         let run = self.topics.run(key.topic);
         if let Some(what) = ledger::misplaced(&sent, key, run) {
-            return self.findings.report(Promise::OldDataShows, format!("{key} at {offset}: {what}"));
+            return self
+                .findings
+                .report(Invariant::NoDataFromDeletedTopic, format!("{key} at {offset}: {what}"));
         }
         if !run.could_hold(sent.at, now) {
             let what = format!("{key} shows {id} at {offset}, which was sent after it was gone");
-            return self.findings.report(Promise::DeletedComesBack, what);
+            return self.findings.report(Invariant::TopicExistence, what);
         }
         self.ledger.set_partition(id, key);
         self.topics.part_mut(key).place(offset, &sent, Evidence::Durable, &mut self.findings);
@@ -200,7 +206,7 @@ impl Oracle {
             Some(Sent { home: Some(home), .. }) if of_reader.contains(home) => Some(*home),
             Some(Sent { home: Some(home), id, .. }) => {
                 let what = format!("a subscriber of {name} {number} got {id} of {home}");
-                self.findings.report(Promise::OldDataShows, what);
+                self.findings.report(Invariant::NoDataFromDeletedTopic, what);
                 None
             }
             Some(sent) => {
@@ -248,7 +254,7 @@ impl Oracle {
         let bounded = self.topics.run(key.topic).wish.bounded;
         let part = self.topics.part_mut(key);
         offsets::log_start(part, bounded, whole.health.is_corrupt(), whole.log_start, &mut self.findings);
-        corruption::judge(part, whole, &mut self.findings);
+        corruption::check(part, whole, &mut self.findings);
         commit::watermark(part, whole, &mut self.findings);
         acked::nothing_lost(part, whole, &mut self.findings);
         // Over a disk that lies an offset may come to be another record's: then a reading has no history.
@@ -287,7 +293,7 @@ impl Oracle {
                 None => {
                     let what =
                         format!("{subscription} keeps a position of group {group}, which nobody knows");
-                    self.findings.report(Promise::PositionKept, what);
+                    self.findings.report(Invariant::SubscriptionOffsetKept, what);
                 }
             }
         }
@@ -314,6 +320,6 @@ impl Oracle {
 
     /// A partition that is not damaged was asked to take a record after all faults had ended.
     pub fn final_produce_result(&mut self, key: PartKey, refused: Option<String>) {
-        healing::judge(key, refused, &mut self.findings);
+        liveness::check(key, refused, &mut self.findings);
     }
 }

@@ -1,8 +1,8 @@
 //! Offsets are dense, and the log start has a cause. That they are stable is judged where a record is placed.
 
 use super::Whole;
+use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use super::promise::{Findings, Promise};
 use crate::payload::{Reading, RecordId};
 
 /// The smallest `retention.bytes` that any topic ever has.
@@ -17,7 +17,7 @@ pub(super) fn dense(key: PartKey, wanted: u64, reading: &Reading, findings: &mut
         let fits = if at == 0 { *first <= next && next < *behind } else { *first == next };
         if !fits {
             let what = format!("{key} answers {next} with a batch of {first} to {behind}");
-            return findings.report(Promise::OffsetsAreDense, what);
+            return findings.report(Invariant::OffsetsAreDense, what);
         }
         next = *behind;
     }
@@ -25,7 +25,7 @@ pub(super) fn dense(key: PartKey, wanted: u64, reading: &Reading, findings: &mut
     for (next, seen) in (first..).zip(&reading.records) {
         if seen.offset != next {
             let what = format!("{key} has offset {} where {next} must be", seen.offset);
-            return findings.report(Promise::OffsetsAreDense, what);
+            return findings.report(Invariant::OffsetsAreDense, what);
         }
     }
 }
@@ -36,11 +36,11 @@ pub(super) fn log_start(part: &Part, bounded: bool, corrupt: bool, log_start: u6
     let key = part.key;
     if log_start < part.log_start && !corrupt {
         let what = format!("the log start of {key} ran back from {} to {log_start}", part.log_start);
-        findings.report(Promise::LogStart, what);
+        findings.report(Invariant::LogStart, what);
     }
     if !bounded && log_start > part.trim_requested {
         let what = format!("nobody asked for a log start of {log_start} in {key}");
-        findings.report(Promise::LogStart, what);
+        findings.report(Invariant::LogStart, what);
     }
 }
 
@@ -63,11 +63,11 @@ pub(super) fn retained(
             let what = format!(
                 "retention leaves {bytes} bytes of {key}, from {log_start} on, where nobody asked for so few"
             );
-            findings.report(Promise::LogStart, what);
+            findings.report(Invariant::LogStart, what);
         }
         Some((offset, placed)) => {
             let what = format!("retention takes {} at {offset} from {key}, which is young", placed.id);
-            findings.report(Promise::LogStart, what);
+            findings.report(Invariant::LogStart, what);
         }
         None => {}
     }
@@ -81,7 +81,7 @@ pub(super) fn no_gap_delivered(part: &mut Part, whole: &Whole, findings: &mut Fi
                 "a subscriber of {} did not get {from} to {to}, and the log starts at {}",
                 part.key, whole.log_start
             );
-            findings.report(Promise::OffsetsAreDense, what);
+            findings.report(Invariant::OffsetsAreDense, what);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Records of one producer lie in the order in which it sent them. A producer without idempotence may repeat what it
 //! has just sent, and one that has several batches in flight promises nothing.
 
+use super::invariant::{Findings, Invariant};
 use super::ledger::{Ledger, ProducerKind};
 use super::part::PartKey;
-use super::promise::{Findings, Promise};
 use crate::payload::{RecordId, Seen};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(super) fn of(key: PartKey, records: &[Seen], ledger: &Ledger, findings: &mut
         if wrong {
             let before = before.expect("something is before it");
             let what = format!("{key} has {} at {} behind {before} of one producer", sent.id, seen.offset);
-            return findings.report(Promise::Order, what);
+            return findings.report(Invariant::ProducerOrder, what);
         }
         seen_before.insert(sent.id);
         let newest = newest.entry(sent.producer).or_insert(sent.id);

@@ -1,7 +1,7 @@
 //! One partition as the oracle knows it: what lies where, and on what evidence. The promises judge it.
 
+use super::invariant::{Findings, Invariant};
 use super::ledger::{ProducerKind, Sent};
-use super::promise::{Findings, Promise};
 use super::topics::TopicKey;
 use crate::payload::RecordId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +102,7 @@ impl Part {
         let placed = self.placed.entry(offset).or_insert(Placed { id, evidence });
         if placed.id != id {
             let what = format!("{key} had {} at {offset} and has {id} there now", placed.id);
-            return findings.report(Promise::OffsetsAreStable, what);
+            return findings.report(Invariant::OffsetsAreStable, what);
         }
         if evidence == Evidence::Durable {
             placed.evidence = evidence;
@@ -110,7 +110,7 @@ impl Part {
         }
         self.somewhere.remove(&id);
         if sent.kind == ProducerKind::Idempotent {
-            super::twice::judge(self, offset, id, findings);
+            super::duplicates::check(self, offset, id, findings);
         }
     }
 

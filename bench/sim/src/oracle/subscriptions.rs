@@ -1,8 +1,8 @@
 //! Positions: what a subscription keeps is what it asked for last, survives everything once it is acked, and is never
 //! ahead of what was delivered.
 
+use super::invariant::{Findings, Invariant};
 use super::part::PartKey;
-use super::promise::{Findings, Promise};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl SubscriptionOffsets {
             let Some(position) = found.get(key).copied() else {
                 if let Some(acked) = kept.acked {
                     let what = format!("{subscription} lost its position {acked} of {key}");
-                    findings.report(Promise::PositionKept, what);
+                    findings.report(Invariant::SubscriptionOffsetKept, what);
                 }
                 continue;
             };
@@ -100,17 +100,17 @@ impl SubscriptionOffsets {
                 let (acked, open) = (kept.acked, &kept.open);
                 let what =
                     format!("{subscription} is at {position} of {key}; {acked:?} was acked, {open:?} asked");
-                findings.report(Promise::PositionKept, what);
+                findings.report(Invariant::SubscriptionOffsetKept, what);
             } else if position > bound {
                 let what = format!("{subscription} is at {position} of {key}, and {bound} was delivered");
-                findings.report(Promise::PositionKept, what);
+                findings.report(Invariant::SubscriptionOffsetKept, what);
             }
             kept.acked = Some(position);
         }
         let unknown = found.iter().find(|(key, _)| !self.0[subscription].contains_key(key));
         if let Some((key, position)) = unknown {
             let what = format!("{subscription} is at {position} of {key}, and nobody asked for that");
-            findings.report(Promise::PositionKept, what);
+            findings.report(Invariant::SubscriptionOffsetKept, what);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Topics, each life of a name on its own: asked for, live, dying, gone. Deleted ones do not come back.
 
+use super::invariant::{Findings, Invariant};
 use super::part::{Part, PartKey};
-use super::promise::{Findings, Promise};
 use std::collections::BTreeMap;
 
 /// A life of a topic's name, never used again.
@@ -214,7 +214,7 @@ impl Topics {
                 (TopicState::Gone, _) => {}
                 (TopicState::Live, None) => {
                     let what = format!("topic {} is gone, and nobody deleted it", self.runs[at].name);
-                    findings.report(Promise::DeletedComesBack, what);
+                    findings.report(Invariant::TopicExistence, what);
                 }
                 (TopicState::Deleting, None) => self.end(key, now),
                 (TopicState::Requested, None) if settled => self.end(key, now),
@@ -225,7 +225,7 @@ impl Topics {
         for one in listing {
             if self.current(&one.name).is_none() {
                 let what = format!("topic {} is there, and was deleted or never made", one.name);
-                findings.report(Promise::DeletedComesBack, what);
+                findings.report(Invariant::TopicExistence, what);
             }
         }
     }
@@ -239,7 +239,7 @@ impl Topics {
                 found.raft_groups.len(),
                 run.parts.len()
             );
-            findings.report(Promise::DeletedComesBack, what);
+            findings.report(Invariant::TopicExistence, what);
         } else if run.raft_groups.is_empty() {
             run.raft_groups.clone_from(&found.raft_groups);
             if run.state == TopicState::Requested {
@@ -252,7 +252,7 @@ impl Topics {
                 "topic {} had groups {:?} and has {:?}",
                 run.name, run.raft_groups, found.raft_groups
             );
-            findings.report(Promise::DeletedComesBack, what);
+            findings.report(Invariant::TopicExistence, what);
         }
         let run = self.run_mut(key);
         if run.state == TopicState::Deleting && settled {
@@ -265,7 +265,7 @@ impl Topics {
             let own = PartKey { topic: key, number: number as u32 };
             if let Some(other) = self.by_raft_group.insert(*raft_group, own).filter(|other| *other != own) {
                 let what = format!("group {raft_group} of {own} was the group of {other}");
-                findings.report(Promise::DeletedComesBack, what);
+                findings.report(Invariant::TopicExistence, what);
             }
         }
     }

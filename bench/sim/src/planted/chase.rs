@@ -196,8 +196,9 @@ impl Said {
         match line.split('\t').collect::<Vec<_>>()[..] {
             ["seed", number] => Some(Said::Seed(number.parse().ok()?)),
             ["over"] => Some(Said::Over),
-            ["found", number, scenario, promise, what] => {
-                let found = Found { scenario: scenario.into(), promise: promise.into(), what: what.into() };
+            ["found", number, scenario, invariant, what] => {
+                let found =
+                    Found { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() };
                 Some(Said::Found(number.parse().ok()?, found))
             }
             _ => None,
@@ -212,7 +213,7 @@ impl Said {
             && words.next() == Some("mode")
         {
             let mode = head.rsplit(' ').next().unwrap_or_default();
-            let found = Found { scenario: mode.into(), promise: String::new(), what: what.into() };
+            let found = Found { scenario: mode.into(), invariant: String::new(), detail: what.into() };
             return Some(Said::Found(seed, found));
         }
         line.contains(" trace ").then_some(Said::Seed(seed))
@@ -230,8 +231,8 @@ impl Drop for Hunter {
 }
 
 /// What shows from outside alone.
-fn odd(promise: &str, what: &str) -> Found {
-    Found { scenario: "-".into(), promise: promise.into(), what: what.into() }
+fn odd(invariant: &str, what: &str) -> Found {
+    Found { scenario: "-".into(), invariant: invariant.into(), detail: what.into() }
 }
 
 #[allow(clippy::disallowed_methods)] // The pipe of a real process; nothing simulated waits for it.
@@ -252,9 +253,9 @@ fn lines_of(hunter: &mut Hunter) -> Receiver<String> {
 pub fn line_of(seed: u64, found: Option<&Found>) -> String {
     match found {
         None => format!("seed\t{seed}"),
-        Some(Found { scenario, promise, what }) => {
+        Some(Found { scenario, invariant, detail: what }) => {
             let what: String = what.split_whitespace().collect::<Vec<_>>().join(" ");
-            format!("found\t{seed}\t{scenario}\t{promise}\t{what}")
+            format!("found\t{seed}\t{scenario}\t{invariant}\t{what}")
         }
     }
 }
@@ -263,8 +264,8 @@ pub fn line_of(seed: u64, found: Option<&Found>) -> String {
 mod tests {
     use super::*;
 
-    fn found(scenario: &str, promise: &str, what: &str) -> Found {
-        Found { scenario: scenario.into(), promise: promise.into(), what: what.into() }
+    fn found(scenario: &str, invariant: &str, what: &str) -> Found {
+        Found { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() }
     }
 
     #[test]

@@ -28,9 +28,9 @@ pub struct Found {
     /// In which scenario.
     pub scenario: String,
     /// The promise's name.
-    pub promise: String,
+    pub invariant: String,
     /// What was seen.
-    pub what: String,
+    pub detail: String,
 }
 
 impl Hunt {
@@ -77,7 +77,7 @@ impl Hunt {
 }
 
 impl Found {
-    fn new(scenario: &str, Violation { promise, what }: Violation) -> Found {
-        Found { scenario: scenario.to_string(), promise: promise.to_string(), what }
+    fn new(scenario: &str, Violation { invariant, detail: what }: Violation) -> Found {
+        Found { scenario: scenario.to_string(), invariant: invariant.to_string(), detail: what }
     }
 }

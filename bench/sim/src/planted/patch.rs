@@ -55,7 +55,7 @@ pub struct Planted {
     /// The mistake, in a sentence.
     pub mistake: String,
     /// The promises of which one should be found broken, by name.
-    pub promises: Vec<String>,
+    pub invariants: Vec<String>,
     /// Who finds it.
     pub run: Run,
     /// The scenarios that its seeds take in turn (for the ring: its mode); none lets each seed draw its own.
@@ -84,7 +84,7 @@ impl Planted {
         Ok(Planted {
             name: name.to_string(),
             mistake: needed("mistake:")?,
-            promises: words(needed("promise:")?),
+            invariants: words(needed("promise:")?),
             run: Run::named(&run)
                 .ok_or_else(|| format!("{name}: `run:` is sim, cluster or ring, not {run:?}"))?,
             scenarios: head("scenario:").map(words).unwrap_or_default(),
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn a_fault_says_what_it_is_and_changes_the_files_that_it_names() {
         let fault = Planted::parse("01-count", FAULT).expect("it is one");
-        assert_eq!((fault.run, fault.promises.len(), fault.rare), (Run::Sim, 2, false));
+        assert_eq!((fault.run, fault.invariants.len(), fault.rare), (Run::Sim, 2, false));
         assert_eq!(fault.scenarios, ["power", "torn"]);
         let read = |path: &Path| match path.to_str() {
             Some("one.rs") => Some("before\nfirst\n- a\nthird\n".to_string()),

@@ -44,11 +44,11 @@ pub fn line(outcome: &Outcome) -> String {
 fn fired(outcome: &Outcome) -> String {
     match (&outcome.found, &outcome.error) {
         (Some((_, found)), _) => {
-            let what: String = found.what.chars().take(WHAT_CHARS_MAX).collect();
-            let is_named = found.promise.is_empty() || outcome.fault.promises.contains(&found.promise);
+            let what: String = found.detail.chars().take(WHAT_CHARS_MAX).collect();
+            let is_named = found.invariant.is_empty() || outcome.fault.invariants.contains(&found.invariant);
             let other = if is_named { "" } else { " (another promise than its head says)" };
-            let colon = if found.promise.is_empty() { "" } else { ": " };
-            format!("{}{colon}{what}{other}", found.promise)
+            let colon = if found.invariant.is_empty() { "" } else { ": " };
+            format!("{}{colon}{what}{other}", found.invariant)
         }
         (None, Some(error)) => error.clone(),
         (None, None) => "nothing".to_string(),

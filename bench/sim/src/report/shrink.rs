@@ -1,7 +1,7 @@
 //! The smallest case that still breaks the same promise: fewer steps, then fewer clients, then faults switched off one
 //! by one. Each try is a whole run of the same seed; there is a bound on tries.
 
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use crate::plan::{Client, Plan};
 use crate::report::EventLog;
 use crate::run::{Verdict, run};
@@ -19,7 +19,7 @@ pub struct Shrunk {
 }
 
 struct Shrinking {
-    promise: Promise,
+    invariant: Invariant,
     best: Plan,
     tries: usize,
 }
@@ -32,7 +32,7 @@ impl Shrinking {
         }
         self.tries += 1;
         let verdict = run(&plan, EventLog::silent());
-        let same = verdict.violation.is_some_and(|violation| violation.promise == self.promise);
+        let same = verdict.violation.is_some_and(|violation| violation.invariant == self.invariant);
         if same {
             self.best = plan;
         }
@@ -73,8 +73,8 @@ impl Shrinking {
 }
 
 /// Shrinks a plan that broke a promise, and runs the result once more with its story.
-pub fn shrink(plan: &Plan, promise: Promise) -> Shrunk {
-    let mut shrinking = Shrinking { promise, best: plan.clone(), tries: 0 };
+pub fn shrink(plan: &Plan, invariant: Invariant) -> Shrunk {
+    let mut shrinking = Shrinking { invariant, best: plan.clone(), tries: 0 };
     shrinking.fewer_steps();
     shrinking.fewer_incarnations();
     shrinking.fewer_clients();

@@ -3,7 +3,7 @@
 
 use super::{DATA, MEMORY_FLUSHED_WITHIN};
 use crate::load::{Crew, Leave, leftovers, verify};
-use crate::oracle::{Promise, Recovery};
+use crate::oracle::{Invariant, Recovery};
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use crate::sim::Shared;
@@ -149,13 +149,13 @@ pub(super) fn run_incarnation(
     }));
     shared.count("lives", 1);
     if let Err(error) = machine.run(all) {
-        shared.report(Promise::NodeServes, format!("the machine: {error}"));
+        shared.report(Invariant::NodeServes, format!("the machine: {error}"));
     }
-    judge(plan, incarnation, world, shared, &seen)
+    check(plan, incarnation, world, shared, &seen)
 }
 
 /// What the end of a life says.
-fn judge(plan: &Plan, incarnation: &Incarnation, world: &MemWorld, shared: &Shared, seen: &Seen) -> End {
+fn check(plan: &Plan, incarnation: &Incarnation, world: &MemWorld, shared: &Shared, seen: &Seen) -> End {
     let report = world.last_run().expect("it has just run");
     let stopped = report.outcome == Outcome::Stopped;
     let killed = stopped && report.elapsed < INCARNATION_MAX;
@@ -167,11 +167,11 @@ fn judge(plan: &Plan, incarnation: &Incarnation, world: &MemWorld, shared: &Shar
         shared.count(&format!("node ended by itself: {:?}", error.code), 1);
         if !may_fail(plan, incarnation, error) {
             let what = format!("the node failed in life {}: {:?} {error}", incarnation.number, error.code);
-            shared.report(Promise::NodeServes, what);
+            shared.report(Invariant::NodeServes, what);
         }
     } else if stopped && !killed {
         let what = format!("life {} did not end within {INCARNATION_MAX:?}", incarnation.number);
-        shared.report(Promise::Heals, what);
+        shared.report(Invariant::RecoversAfterFaults, what);
     }
     let in_recovery = killed && !served;
     shared.count("fault: kill before the node was ready", u64::from(in_recovery));
@@ -226,7 +226,7 @@ impl Conductor {
         if left > 0 {
             let what =
                 format!("{left} producers still wait for their records' fate when all faults are over");
-            self.shared.report(Promise::Heals, what);
+            self.shared.report(Invariant::RecoversAfterFaults, what);
         }
         verify::takes_records(backend, &self.shared).await;
         // What was acked from memory is committed by then.
@@ -248,17 +248,17 @@ impl Conductor {
             if backend.now() >= until {
                 if self.must_answer() {
                     let what = format!("the node is not ready after {READY_WITHIN:?}");
-                    self.shared.report(Promise::NodeServes, what);
+                    self.shared.report(Invariant::NodeServes, what);
                 }
                 return false;
             }
             backend.sleep(Duration::from_millis(1)).await;
         }
-        self.judge_recovery(backend, backend.now().since(began));
+        self.check_recovery(backend, backend.now().since(began));
         true
     }
 
-    fn judge_recovery(&self, backend: &MemBackend, took: Duration) {
+    fn check_recovery(&self, backend: &MemBackend, took: Duration) {
         let bytes_read = backend.world().bytes_read() - self.bytes_read;
         let mut sim = self.shared.lock();
         let journal_bytes = journal_bytes(backend).max(sim.plan.journal_bytes * u64::from(sim.plan.shards));
@@ -286,7 +286,7 @@ impl Conductor {
             let plan = self.shared.lock().plan.clone();
             let is_excused = plan.has(Fault::LyingDisk) || is_corrupt && plan.has_corruption();
             if self.must_answer() && !is_excused && self.seen.failed.get().is_none() {
-                self.shared.report(Promise::NodeServes, format!("a verification got no answer: {why}"));
+                self.shared.report(Invariant::NodeServes, format!("a verification got no answer: {why}"));
             }
         }
     }

@@ -6,7 +6,7 @@ mod incarnation;
 
 use crate::chance::Chance;
 use crate::load::{Crew, Leave};
-use crate::oracle::{Promise, Violation};
+use crate::oracle::{Invariant, Violation};
 use crate::plan::Plan;
 use crate::report::{EventLog, Stats, counted};
 use crate::scenario::Fault;
@@ -83,7 +83,7 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
     course.world.set_event_log(is_enabled);
     let (lived, ways) = counted(verbose, || catch_unwind(AssertUnwindSafe(|| course.live())));
     if lived.is_err() {
-        shared.report(Promise::NoPanic, take_panic());
+        shared.report(Invariant::NoPanic, take_panic());
     }
     shared.lock().stats.add(&ways);
     course.verdict()
@@ -211,13 +211,13 @@ impl Course {
                         "check finds damage where none was done: {:?}; partitions: {:?}",
                         report.corruption, report.partitions
                     );
-                    self.shared.report(Promise::DamageReported, what);
+                    self.shared.report(Invariant::CorruptionReported, what);
                 }
             }
             Err(_) if !self.served || self.plan.has_corruption() => {}
             Err(error) => {
                 let what = format!("check fails on a directory that served before: {error}");
-                self.shared.report(Promise::NodeServes, what);
+                self.shared.report(Invariant::NodeServes, what);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Made-up histories of consumer groups: each broken promise is found, and what overlapped or had a cause is not.
 
 use crate::{History, listed, wish};
-use flumen_sim::oracle::{Credentials, Named, Oracle, Promise};
+use flumen_sim::oracle::{Credentials, Invariant, Named, Oracle};
 
 const GROUP: &str = "g";
 const SESSION: u64 = 1_000;
@@ -18,8 +18,8 @@ fn part(number: u32) -> Named {
     ("t".to_string(), number)
 }
 
-fn found(oracle: &Oracle) -> Option<Promise> {
-    oracle.violation().map(|violation| violation.promise)
+fn found(oracle: &Oracle) -> Option<Invariant> {
+    oracle.violation().map(|violation| violation.invariant)
 }
 
 fn assign(oracle: &mut Oracle, to: &Credentials, parts: &[u32], now: u64) {
@@ -36,7 +36,7 @@ fn a_partition_with_two_owners_in_a_generation_is_found_and_one_that_moves_on_is
     assign(&mut oracle, &member(2, "b"), &[0, 1, 2], 4);
     assert_eq!(found(&oracle), None, "{:?}", oracle.violation());
     assign(&mut oracle, &member(2, "a"), &[1], 5);
-    assert_eq!(found(&oracle), Some(Promise::OneOwner));
+    assert_eq!(found(&oracle), Some(Invariant::OneOwnerPerGeneration));
 }
 
 #[test]
@@ -46,11 +46,11 @@ fn a_member_with_another_assignment_in_the_same_generation_is_found() {
     assign(&mut oracle, &of_static(1, "b"), &[0], 2);
     assert_eq!(found(&oracle), None, "it came back under its name");
     assign(&mut oracle, &of_static(1, "c"), &[1], 3);
-    assert_eq!(found(&oracle), Some(Promise::OneOwner));
+    assert_eq!(found(&oracle), Some(Invariant::OneOwnerPerGeneration));
 }
 
 /// A member is told of generation 1, something happens, and a commit of it that was asked for at `asked_at` is acked.
-fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: u64) -> Option<Promise> {
+fn commits_after(happens: impl Fn(&mut Oracle), by: &Credentials, requested_at: u64) -> Option<Invariant> {
     let mut oracle = Oracle::default();
     assign(&mut oracle, by, &[0], 1);
     happens(&mut oracle);
@@ -66,9 +66,9 @@ fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
     let left = |oracle: &mut Oracle| oracle.groups.left(GROUP, "a", 10);
     let replaced = |oracle: &mut Oracle| assign(oracle, &of_static(1, "b"), &[0], 10);
     assert_eq!(commits_after(|_| (), &one, 11), None);
-    assert_eq!(commits_after(next, &one, 11), Some(Promise::FencedOut));
-    assert_eq!(commits_after(left, &one, 11), Some(Promise::FencedOut));
-    assert_eq!(commits_after(replaced, &named, 11), Some(Promise::FencedOut));
+    assert_eq!(commits_after(next, &one, 11), Some(Invariant::FormerMembersFenced));
+    assert_eq!(commits_after(left, &one, 11), Some(Invariant::FormerMembersFenced));
+    assert_eq!(commits_after(replaced, &named, 11), Some(Invariant::FormerMembersFenced));
     for requested_at in [9, 10] {
         assert_eq!(
             commits_after(next, &one, requested_at),
@@ -87,7 +87,7 @@ fn a_commit_of_somebody_who_is_no_member_any_more_is_found() {
 type Committed = (u64, u64, Option<u64>);
 
 /// Somebody asks from 100 to 110 what is committed.
-fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Promise> {
+fn kept(commits: &[Committed], kept: Option<u64>) -> Option<Invariant> {
     let mut history = History::of(wish());
     for (offset, requested_at, acked_at) in commits {
         let id = history.oracle.groups.commits(GROUP, &[(part(0), *offset)], *requested_at);
@@ -104,7 +104,7 @@ fn a_position_that_was_not_committed_last_is_found() {
     let twice = [(5, 10, Some(11)), (9, 12, Some(13))];
     assert_eq!(kept(&twice, Some(9)), None);
     for wrong in [None, Some(5), Some(7)] {
-        assert_eq!(kept(&twice, wrong), Some(Promise::CommitKept), "{wrong:?}");
+        assert_eq!(kept(&twice, wrong), Some(Invariant::GroupOffsetKept), "{wrong:?}");
     }
     assert_eq!(kept(&[(9, 10, Some(11)), (5, 12, Some(13))], Some(5)), None, "it was asked to go back");
 }
@@ -131,7 +131,7 @@ fn positions_survive_a_crash_and_what_was_under_way_then_is_over() {
     oracle.committed_found(GROUP, history.key, Some(5), (50, 51));
     assert_eq!(found(oracle), None);
     oracle.committed_found(GROUP, history.key, Some(3), (50, 51));
-    assert_eq!(found(oracle), Some(Promise::CommitKept), "{lost:?} ended with its process");
+    assert_eq!(found(oracle), Some(Invariant::GroupOffsetKept), "{lost:?} ended with its process");
 }
 
 #[test]
@@ -146,11 +146,11 @@ fn positions_of_a_topic_are_not_those_of_the_next_one_of_its_name() {
     history.oracle.committed_found(GROUP, key, None, (40, 41));
     assert_eq!(found(&history.oracle), None);
     history.oracle.committed_found(GROUP, key, Some(5), (40, 41));
-    assert_eq!(found(&history.oracle), Some(Promise::CommitKept));
+    assert_eq!(found(&history.oracle), Some(Invariant::GroupOffsetKept));
 }
 
 /// Two members belong to generation 1 from 10 on; something happens, and the first is turned away at `now`.
-fn turned_away(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Promise> {
+fn turned_away(happens: impl FnOnce(&mut Oracle), now: u64) -> Option<Invariant> {
     let mut oracle = Oracle::default();
     let members = [member(1, "a"), of_static(1, "b")];
     oracle.groups.membership_request(GROUP, None);
@@ -170,8 +170,12 @@ fn a_rebalance_without_a_cause_is_found() {
             oracle.groups.node_starts(at);
         }
     };
-    assert_eq!(turned_away(|_| (), 500), Some(Promise::GroupStays));
-    assert_eq!(turned_away(restarts(800), 1_500), Some(Promise::GroupStays), "sessions begin anew");
+    assert_eq!(turned_away(|_| (), 500), Some(Invariant::NoSpuriousRebalance));
+    assert_eq!(
+        turned_away(restarts(800), 1_500),
+        Some(Invariant::NoSpuriousRebalance),
+        "sessions begin anew"
+    );
     assert_eq!(turned_away(restarts(800), 1_900), None, "nobody was heard of in time");
     assert_eq!(turned_away(restarts(5_000), 5_100), None, "somebody had fallen silent before");
     assert_eq!(turned_away(|_| (), 1_100), None, "somebody fell silent");
@@ -179,7 +183,11 @@ fn a_rebalance_without_a_cause_is_found() {
         oracle.groups.membership_request(GROUP, Some("static"));
         oracle.groups.membership_response(GROUP, Some("static"), Some(1));
     };
-    assert_eq!(turned_away(returns, 500), Some(Promise::GroupStays), "a static member is no newcomer");
+    assert_eq!(
+        turned_away(returns, 500),
+        Some(Invariant::NoSpuriousRebalance),
+        "a static member is no newcomer"
+    );
 }
 
 #[test]
@@ -201,7 +209,11 @@ fn whoever_joins_or_leaves_is_a_cause_from_then_on() {
     };
     assert_eq!(turned_away(lost_before, 500), None, "it may have been carried out, and be durable");
     let restarts = |oracle: &mut Oracle| oracle.groups.process_gone(20);
-    assert_eq!(turned_away(restarts, 500), Some(Promise::GroupStays), "that a node ended is no cause");
+    assert_eq!(
+        turned_away(restarts, 500),
+        Some(Invariant::NoSpuriousRebalance),
+        "that a node ended is no cause"
+    );
 }
 
 #[test]
@@ -210,5 +222,5 @@ fn a_group_that_does_not_settle_is_found() {
     oracle.final_progress(GROUP, None);
     assert_eq!(found(&oracle), None);
     oracle.final_progress(GROUP, Some("nobody reads".to_string()));
-    assert_eq!(found(&oracle), Some(Promise::GroupSettles));
+    assert_eq!(found(&oracle), Some(Invariant::GroupStabilizes));
 }

@@ -1,6 +1,6 @@
 //! What channels between cores owe.
 
-use super::{Stage, main_of};
+use super::{Fixture, main_of};
 use crate::local::join2;
 use crate::{IoBackend, Machine, Receiver, Sender, TrySend};
 use std::time::Duration;
@@ -8,9 +8,9 @@ use std::time::Duration;
 /// Larger than any host's smallest channel.
 const CAPACITY: usize = 256;
 
-pub(crate) fn values_arrive_in_order<M: Machine>(mut stage: Stage<M>) {
-    let (tx, rx) = stage.machine.channel::<u64>(CAPACITY);
-    stage.run(vec![
+pub(crate) fn values_arrive_in_order<M: Machine>(mut fixture: Fixture<M>) {
+    let (tx, rx) = fixture.machine.channel::<u64>(CAPACITY);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
             for n in 0..5000 {
@@ -27,10 +27,10 @@ pub(crate) fn values_arrive_in_order<M: Machine>(mut stage: Stage<M>) {
     ]);
 }
 
-pub(crate) fn a_full_channel_pushes_back<M: Machine>(mut stage: Stage<M>) {
-    let (tx, rx) = stage.machine.channel::<usize>(CAPACITY);
-    let (go_tx, go_rx) = stage.machine.channel::<()>(1);
-    stage.run(vec![
+pub(crate) fn a_full_channel_pushes_back<M: Machine>(mut fixture: Fixture<M>) {
+    let (tx, rx) = fixture.machine.channel::<usize>(CAPACITY);
+    let (go_tx, go_rx) = fixture.machine.channel::<()>(1);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let (tx, go) = join2(backend.sender(tx), backend.sender(go_tx)).await;
             let taken = (0..).take_while(|n| tx.try_send(*n).is_ok()).count();
@@ -53,11 +53,11 @@ pub(crate) fn a_full_channel_pushes_back<M: Machine>(mut stage: Stage<M>) {
     ]);
 }
 
-pub(crate) fn waiting_senders_all_get_through<M: Machine>(mut stage: Stage<M>) {
+pub(crate) fn waiting_senders_all_get_through<M: Machine>(mut fixture: Fixture<M>) {
     const TASKS: u64 = 8;
     const EACH: u64 = 400;
-    let (tx, rx) = stage.machine.channel::<(u64, u64)>(CAPACITY);
-    stage.run(vec![
+    let (tx, rx) = fixture.machine.channel::<(u64, u64)>(CAPACITY);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
             let tasks: Vec<_> = (0..TASKS)
@@ -87,9 +87,9 @@ pub(crate) fn waiting_senders_all_get_through<M: Machine>(mut stage: Stage<M>) {
     ]);
 }
 
-pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut stage: Stage<M>) {
-    let (tx, rx) = stage.machine.channel::<u64>(CAPACITY);
-    stage.run(vec![
+pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut fixture: Fixture<M>) {
+    let (tx, rx) = fixture.machine.channel::<u64>(CAPACITY);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
             // Fills the channel and then waits, so that the receiver goes while it is full.
@@ -109,9 +109,9 @@ pub(crate) fn a_gone_receiver_gives_values_back<M: Machine>(mut stage: Stage<M>)
     ]);
 }
 
-pub(crate) fn the_end_comes_after_the_last_value<M: Machine>(mut stage: Stage<M>) {
-    let (tx, rx) = stage.machine.channel::<String>(CAPACITY);
-    stage.run(vec![
+pub(crate) fn the_end_comes_after_the_last_value<M: Machine>(mut fixture: Fixture<M>) {
+    let (tx, rx) = fixture.machine.channel::<String>(CAPACITY);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
             let clone = tx.clone();
@@ -128,11 +128,11 @@ pub(crate) fn the_end_comes_after_the_last_value<M: Machine>(mut stage: Stage<M>
     ]);
 }
 
-pub(crate) fn ten_thousand_round_trips_between_cores<M: Machine>(mut stage: Stage<M>) {
+pub(crate) fn ten_thousand_round_trips_between_cores<M: Machine>(mut fixture: Fixture<M>) {
     const ROUNDS: u64 = 10_000;
-    let (there_tx, there_rx) = stage.machine.channel::<u64>(CAPACITY);
-    let (back_tx, back_rx) = stage.machine.channel::<u64>(CAPACITY);
-    stage.run(vec![
+    let (there_tx, there_rx) = fixture.machine.channel::<u64>(CAPACITY);
+    let (back_tx, back_rx) = fixture.machine.channel::<u64>(CAPACITY);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let (tx, rx) = join2(backend.sender(there_tx), backend.receiver(back_rx)).await;
             for n in 0..ROUNDS {

@@ -1,6 +1,6 @@
 //! What files owe: bytes, sizes, refusals, and safety when a wait is dropped.
 
-use super::{Stage, eventually, poll_once_and_drop};
+use super::{Fixture, eventually, poll_once_and_drop};
 use crate::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::io::ErrorKind;
@@ -33,8 +33,8 @@ async fn created<B: IoBackend>(backend: &B, path: &Path) -> B::File {
     backend.open(path, Access { create_new: true, ..Access::DURABLE }).await.unwrap()
 }
 
-pub(crate) fn what_was_written_is_read_back_after_reopening<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn what_was_written_is_read_back_after_reopening<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         let file = created(&backend, &path).await;
         let mut buf = filled(&backend, 3, 0);
@@ -49,8 +49,8 @@ pub(crate) fn what_was_written_is_read_back_after_reopening<M: Machine>(stage: S
     });
 }
 
-pub(crate) fn durable_writes_and_syncs_keep_the_bytes<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn durable_writes_and_syncs_keep_the_bytes<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         let buf = write(&file, filled(&backend, 1, 7), 0, Durability::Durable).await;
         let mut buf = write(&file, buf, 1, Durability::Volatile).await;
@@ -62,8 +62,8 @@ pub(crate) fn durable_writes_and_syncs_keep_the_bytes<M: Machine>(stage: Stage<M
     });
 }
 
-pub(crate) fn dropping_the_cache_loses_no_write<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn dropping_the_cache_loses_no_write<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         let buf = write(&file, filled(&backend, 1, 7), 0, Durability::Durable).await;
         write(&file, buf, 1, Durability::Volatile).await;
@@ -73,8 +73,8 @@ pub(crate) fn dropping_the_cache_loses_no_write<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         assert_eq!(backend.open(&path, Access::READ).await.err().unwrap().kind(), ErrorKind::NotFound);
         let file = backend.open(&path, Access::WRITE).await.unwrap();
@@ -94,8 +94,8 @@ pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(stage: Stage<M>
     });
 }
 
-pub(crate) fn a_read_ends_at_the_end_of_the_file<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn a_read_ends_at_the_end_of_the_file<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 2, 5), 0, Durability::Volatile).await;
         assert_eq!(file.read_at(BLOCK, 4 * BLOCK_BYTES).await.unwrap().len(), BLOCK_BYTES);
@@ -107,8 +107,8 @@ pub(crate) fn a_read_ends_at_the_end_of_the_file<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 1, 9), 0, Durability::Volatile).await;
         file.allocate(0, 8 * BLOCK).await.unwrap();
@@ -120,8 +120,8 @@ pub(crate) fn reserved_space_reads_as_zeros<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn truncate_cuts_and_extends_with_zeros<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn truncate_cuts_and_extends_with_zeros<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 4, 3), 0, Durability::Durable).await;
         file.truncate(BLOCK).await.unwrap();
@@ -136,8 +136,8 @@ pub(crate) fn truncate_cuts_and_extends_with_zeros<M: Machine>(stage: Stage<M>) 
     });
 }
 
-pub(crate) fn concurrent_writes_all_land<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn concurrent_writes_all_land<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         let writes: Vec<_> = (0..64u8)
             .map(|n| {
@@ -156,8 +156,8 @@ pub(crate) fn concurrent_writes_all_land<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         write(&file, filled(&backend, 32, 1), 0, Durability::Durable).await;
         for round in 0..4 {
@@ -189,8 +189,8 @@ pub(crate) fn a_dropped_write_harms_neither_memory_nor_file<M: Machine>(stage: S
     });
 }
 
-pub(crate) fn a_file_outlives_its_name_and_keeps_its_size<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn a_file_outlives_its_name_and_keeps_its_size<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let (old, new) = (dir.join("old"), dir.join("new"));
         let file = created(&backend, &old).await;
         write(&file, filled(&backend, 2, 6), 0, Durability::Volatile).await;
@@ -206,8 +206,8 @@ pub(crate) fn a_file_outlives_its_name_and_keeps_its_size<M: Machine>(stage: Sta
     });
 }
 
-pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let file = created(&backend, &dir.join("f")).await;
         poll_once_and_drop(file.truncate(3 * BLOCK)).await;
         eventually(&backend, "the cut", || file.size().unwrap() == 3 * BLOCK).await;
@@ -216,8 +216,8 @@ pub(crate) fn abandoned_changes_of_size_still_happen<M: Machine>(stage: Stage<M>
     });
 }
 
-pub(crate) fn create_new_refuses_what_is_there<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn create_new_refuses_what_is_there<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let path = dir.join("f");
         drop(created(&backend, &path).await);
         let again = backend.open(&path, Access { create_new: true, ..Access::WRITE }).await;

@@ -23,14 +23,14 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// A machine and an empty directory to work in.
-pub(crate) struct Stage<M> {
+pub(crate) struct Fixture<M> {
     pub(crate) machine: M,
     pub(crate) dir: PathBuf,
     /// Removes a real directory afterwards.
     pub(crate) keep: Option<TempDir>,
 }
 
-impl<M: Machine> Stage<M> {
+impl<M: Machine> Fixture<M> {
     /// Runs one main on each core, to the end.
     pub(crate) fn run(self, mains: Vec<Main<M::Backend>>) {
         self.machine.run(mains).unwrap();
@@ -78,11 +78,11 @@ pub(crate) async fn eventually<B: IoBackend>(backend: &B, what: &str, done: impl
 
 /// Declares one test per promise for a host; `$stages` gives the stages to run each on.
 macro_rules! contract {
-    ($stages:path: $($free_capacity:ident :: { $($promise:ident),* $(,)? })*) => {
+    ($fixtures:path: $($free_capacity:ident :: { $($promise:ident),* $(,)? })*) => {
         $(mod $free_capacity {
             $(#[test]
             fn $promise() {
-                for stage in $stages() {
+                for stage in $fixtures() {
                     crate::contract::$free_capacity::$promise(stage);
                 }
             })*
@@ -93,8 +93,8 @@ pub(crate) use contract;
 
 /// Every promise.
 macro_rules! whole_contract {
-    ($stages:path) => {
-        crate::contract::contract! { $stages:
+    ($fixtures:path) => {
+        crate::contract::contract! { $fixtures:
             files::{
                 what_was_written_is_read_back_after_reopening,
                 durable_writes_and_syncs_keep_the_bytes,

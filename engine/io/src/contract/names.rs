@@ -1,12 +1,12 @@
 //! What directories, names, locks and space owe.
 
-use super::{Stage, poll_once_and_drop};
+use super::{Fixture, poll_once_and_drop};
 use crate::{Access, File, IoBackend, Machine, PathKind};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-pub(crate) fn directories_are_made_listed_and_removed<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn directories_are_made_listed_and_removed<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let deep = dir.join("a/b/c");
         backend.create_dir_all(&deep).await.unwrap();
         backend.create_dir_all(&deep).await.unwrap();
@@ -30,8 +30,8 @@ pub(crate) fn directories_are_made_listed_and_removed<M: Machine>(stage: Stage<M
     });
 }
 
-pub(crate) fn a_rename_replaces_the_target<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn a_rename_replaces_the_target<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let (from, to) = (dir.join("from"), dir.join("to"));
         backend.open(&to, Access::WRITE).await.unwrap();
         backend.open(&from, Access::WRITE).await.unwrap().truncate(8192).await.unwrap();
@@ -43,8 +43,8 @@ pub(crate) fn a_rename_replaces_the_target<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn abandoned_changes_of_names_still_happen<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn abandoned_changes_of_names_still_happen<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let (from, to) = (dir.join("from"), dir.join("to"));
         backend.open(&from, Access::WRITE).await.unwrap();
         poll_once_and_drop(backend.rename(&from, &to)).await;
@@ -58,8 +58,8 @@ pub(crate) fn abandoned_changes_of_names_still_happen<M: Machine>(stage: Stage<M
     });
 }
 
-pub(crate) fn a_lock_has_one_holder<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn a_lock_has_one_holder<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let path = dir.join("lock");
         let held = backend.lock(&path).await.unwrap();
         for _ in 0..2 {
@@ -72,8 +72,8 @@ pub(crate) fn a_lock_has_one_holder<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn space_is_told<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, dir| async move {
+pub(crate) fn space_is_told<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, dir| async move {
         let space = backend.space(&dir).await.unwrap();
         assert!(space.free > 0 && space.free <= space.total);
         assert_eq!(backend.space(&dir.join("missing")).await.unwrap_err().kind(), ErrorKind::NotFound);

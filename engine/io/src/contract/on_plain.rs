@@ -1,12 +1,12 @@
 //! The contract on the real machine, without io_uring.
 
-use super::{Stage, whole_contract};
+use super::{Fixture, whole_contract};
 use crate::executor::{CoreConfig, DsyncMethod, SPIN_DEDICATED, cpus_allowed};
 use crate::plain_backend::PlainMachine;
 use std::time::Duration;
 
 /// Cores that spin and write with `RWF_DSYNC`, then cores that park and flush.
-fn stages() -> impl Iterator<Item = Stage<PlainMachine>> {
+fn fixtures() -> impl Iterator<Item = Fixture<PlainMachine>> {
     let kinds = [(SPIN_DEDICATED, DsyncMethod::ODsync), (Duration::ZERO, DsyncMethod::WriteFlush)];
     kinds.into_iter().map(|(spin, dsync)| {
         let keep = tempfile::tempdir().unwrap();
@@ -15,8 +15,8 @@ fn stages() -> impl Iterator<Item = Stage<PlainMachine>> {
         // On a machine of one CPU both cores share it.
         cpus.push(cpus[0]);
         let config = CoreConfig { cpus, spin, dsync, reads_only: false };
-        Stage { machine: PlainMachine::new(config), dir, keep: Some(keep) }
+        Fixture { machine: PlainMachine::new(config), dir, keep: Some(keep) }
     })
 }
 
-whole_contract!(super::stages);
+whole_contract!(super::fixtures);

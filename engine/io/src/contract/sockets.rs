@@ -1,7 +1,7 @@
 //! What listening, connecting and moving streams owe.
 
 use super::streams::{LOCALHOST, connected, read_exactly, send};
-use super::{Stage, main_of};
+use super::{Fixture, main_of};
 use crate::local::{join2, timeout};
 use crate::{IoBackend, Listener, Machine, Read, Receiver, Sender, Stream};
 use bytes::BytesMut;
@@ -32,8 +32,8 @@ async fn echoes<S: Stream>(stream: &S, text: &[u8]) {
     assert_eq!(read_exactly(stream, text.len()).await, text);
 }
 
-pub(crate) fn an_address_in_use_is_refused<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn an_address_in_use_is_refused<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let first = backend.listen(LOCALHOST).await.unwrap();
         assert_ne!(first.local_addr().port(), 0, "port 0 becomes a real one");
         let second = backend.listen(first.local_addr()).await;
@@ -42,8 +42,8 @@ pub(crate) fn an_address_in_use_is_refused<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn nobody_listening_refuses<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn nobody_listening_refuses<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let listener = backend.listen(LOCALHOST).await.unwrap();
         let address = listener.local_addr();
         drop(listener);
@@ -53,8 +53,8 @@ pub(crate) fn nobody_listening_refuses<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn two_hundred_connections_are_served<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn two_hundred_connections_are_served<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let listener = Rc::new(backend.listen(LOCALHOST).await.unwrap());
         let address = listener.local_addr();
         let server = backend.spawn(echo_server(backend.clone(), Rc::clone(&listener)));
@@ -78,8 +78,8 @@ pub(crate) fn two_hundred_connections_are_served<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_client_that_is_gone_does_not_stop_accepting<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_client_that_is_gone_does_not_stop_accepting<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let listener = Rc::new(backend.listen(LOCALHOST).await.unwrap());
         let address = listener.local_addr();
         for _ in 0..10 {
@@ -93,8 +93,8 @@ pub(crate) fn a_client_that_is_gone_does_not_stop_accepting<M: Machine>(stage: S
     });
 }
 
-pub(crate) fn a_dropped_accept_loses_no_connection<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_dropped_accept_loses_no_connection<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let listener = backend.listen(LOCALHOST).await.unwrap();
         let address = listener.local_addr();
         let connecting = backend.clone();
@@ -116,8 +116,8 @@ pub(crate) fn a_dropped_accept_loses_no_connection<M: Machine>(stage: Stage<M>) 
     });
 }
 
-pub(crate) fn a_closed_listener_fails_accepts_and_frees_the_port<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_closed_listener_fails_accepts_and_frees_the_port<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let listener = Rc::new(backend.listen(LOCALHOST).await.unwrap());
         let address = listener.local_addr();
         let waiting = Rc::clone(&listener);
@@ -138,9 +138,9 @@ pub(crate) fn a_closed_listener_fails_accepts_and_frees_the_port<M: Machine>(sta
     });
 }
 
-pub(crate) fn a_stream_moves_to_another_core_with_unread_bytes<M: Machine>(mut stage: Stage<M>) {
-    let (tx, rx) = stage.machine.channel::<<M::Backend as IoBackend>::Parts>(256);
-    stage.run(vec![
+pub(crate) fn a_stream_moves_to_another_core_with_unread_bytes<M: Machine>(mut fixture: Fixture<M>) {
+    let (tx, rx) = fixture.machine.channel::<<M::Backend as IoBackend>::Parts>(256);
+    fixture.run(vec![
         main_of(move |backend: M::Backend| async move {
             let tx = backend.sender(tx).await;
             let (client, server) = connected(&backend).await;

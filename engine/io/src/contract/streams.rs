@@ -1,6 +1,6 @@
 //! What connected streams owe.
 
-use super::{Stage, eventually, poll_once_and_drop};
+use super::{Fixture, eventually, poll_once_and_drop};
 use crate::local::{join2, timeout};
 use crate::{IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -54,8 +54,8 @@ fn pattern(len: usize) -> Bytes {
     (0..len).map(|i| (i % 251) as u8 ^ (i / 251) as u8).collect::<Vec<u8>>().into()
 }
 
-pub(crate) fn bytes_arrive_in_order<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn bytes_arrive_in_order<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let sent = pattern(100_000);
         let mut slices = Vec::new();
@@ -73,8 +73,8 @@ pub(crate) fn bytes_arrive_in_order<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let slice = pattern(SLICE_BYTES);
         let written = Rc::new(Cell::new(false));
@@ -108,8 +108,8 @@ pub(crate) fn a_slow_reader_holds_the_writer_back<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn each_direction_ends_by_itself<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn each_direction_ends_by_itself<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         send(&client, b"question").await.unwrap();
         client.shutdown(Shutdown::Write).unwrap();
@@ -123,8 +123,8 @@ pub(crate) fn each_direction_ends_by_itself<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let sent = pattern(20_000);
         let (task, bytes) = (backend.clone(), sent.clone());
@@ -148,8 +148,8 @@ pub(crate) fn a_dropped_read_loses_nothing<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_reset_ends_a_write<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_reset_ends_a_write<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let slices = vec![pattern(SLICE_BYTES); SLICES];
         let writer = backend.spawn(async move { client.write(slices).await.0 });
@@ -159,8 +159,8 @@ pub(crate) fn a_reset_ends_a_write<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn shutdown_wakes_a_waiting_read<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn shutdown_wakes_a_waiting_read<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, _server) = connected(&backend).await;
         let client = Rc::new(client);
         let reading = Rc::clone(&client);
@@ -171,8 +171,8 @@ pub(crate) fn shutdown_wakes_a_waiting_read<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn shutdown_wakes_a_waiting_write<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn shutdown_wakes_a_waiting_write<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, _server) = connected(&backend).await;
         let client = Rc::new(client);
         let writing = Rc::clone(&client);
@@ -184,8 +184,8 @@ pub(crate) fn shutdown_wakes_a_waiting_write<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn both_directions_run_at_once<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn both_directions_run_at_once<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         let bytes = pattern(2_000_000);
         let ends = [client, server].map(Rc::new);
@@ -212,8 +212,8 @@ pub(crate) fn both_directions_run_at_once<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_dropped_write_closes_the_stream<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let (client, server) = connected(&backend).await;
         poll_once_and_drop(client.write(vec![pattern(SLICE_BYTES); SLICES])).await;
         assert!(send(&client, b"half a frame may lie before this").await.is_err());

@@ -1,14 +1,14 @@
 //! What tasks, timers, clocks and chance owe.
 
-use super::Stage;
+use super::Fixture;
 use crate::local::{Elapsed, timeout};
 use crate::{Core, IoBackend, Machine};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let fired = Rc::new(RefCell::new(Vec::new()));
         let waits: Vec<_> = [600u64, 50, 350, 200, 0]
             .into_iter()
@@ -29,8 +29,8 @@ pub(crate) fn timers_fire_in_order_and_never_early<M: Machine>(stage: Stage<M>) 
     });
 }
 
-pub(crate) fn a_task_runs_unwatched_and_gives_its_value<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_task_runs_unwatched_and_gives_its_value<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         assert_eq!(backend.core(), Core(0));
         let ran = Rc::new(Cell::new(false));
         let (task, flag) = (backend.clone(), Rc::clone(&ran));
@@ -43,8 +43,8 @@ pub(crate) fn a_task_runs_unwatched_and_gives_its_value<M: Machine>(stage: Stage
     });
 }
 
-pub(crate) fn spawn_does_not_run_on_the_callers_stack<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn spawn_does_not_run_on_the_callers_stack<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let shared = Rc::new(RefCell::new(0));
         let task = Rc::clone(&shared);
         let wait = {
@@ -58,8 +58,8 @@ pub(crate) fn spawn_does_not_run_on_the_callers_stack<M: Machine>(stage: Stage<M
     });
 }
 
-pub(crate) fn yielding_loops_starve_nobody<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn yielding_loops_starve_nobody<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let stop = Rc::new(Cell::new(false));
         let rounds = Rc::new([Cell::new(0u64), Cell::new(0)]);
         let loops: Vec<_> = (0..2)
@@ -85,8 +85,8 @@ pub(crate) fn yielding_loops_starve_nobody<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn chance_and_clocks_move<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn chance_and_clocks_move<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let draws: Vec<u64> = (0..8).map(|_| backend.entropy()).collect();
         assert!(draws.windows(2).all(|pair| pair[0] != pair[1]), "chance repeats itself");
         let (mono, wall) = (backend.now(), backend.wall_ms());
@@ -97,8 +97,8 @@ pub(crate) fn chance_and_clocks_move<M: Machine>(stage: Stage<M>) {
     });
 }
 
-pub(crate) fn a_time_limit_ends_a_wait<M: Machine>(stage: Stage<M>) {
-    stage.one_core(|backend, _| async move {
+pub(crate) fn a_time_limit_ends_a_wait<M: Machine>(fixture: Fixture<M>) {
+    fixture.one_core(|backend, _| async move {
         let long =
             timeout(&backend, Duration::from_millis(5), backend.sleep(Duration::from_secs(3600))).await;
         assert_eq!(long, Err(Elapsed));

@@ -156,7 +156,7 @@ impl Report {
             "published",
             &format!("{} lines, all acked, in {} partitions", units::count(self.lines), self.partitions),
         );
-        row("durability", &format!("{}: {}", self.durability, promise(&self.durability)));
+        row("durability", &format!("{}: {}", self.durability, guarantee(&self.durability)));
         row("throughput", &self.fast.text());
         row(
             "ack",
@@ -228,7 +228,7 @@ impl Report {
     }
 }
 
-fn promise(durability: &str) -> &'static str {
+fn guarantee(durability: &str) -> &'static str {
     match durability {
         "quorum-durable" => "an ack means that the line is on stable storage",
         _ => "an ack means that the line is in memory, and on stable storage soon",

@@ -2,9 +2,9 @@
 
 use super::{LOCK, QUEUE, Queue, guide};
 use crate::chance::Chance;
+use crate::cluster::checks::{AckType, Delivery};
 use crate::cluster::guide::Guide;
-use crate::cluster::judges::{AckType, Delivery};
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use flumen_io::{IoBackend, Mono};
 use flumen_kafka::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
@@ -83,7 +83,7 @@ impl Worker {
     /// Does all that there is to do now.
     pub(super) async fn accept_all(&mut self) {
         self.acquire(100).await;
-        while !self.held.is_empty() && !self.queue.scene.book.is_broken() {
+        while !self.held.is_empty() && !self.queue.scene.book.has_violation() {
             self.acknowledge(self.held.len(), AckType::Accept).await;
             self.acquire(100).await;
         }
@@ -168,15 +168,16 @@ impl Worker {
                     requested_at,
                 };
                 queue.scene.log_verbose(|| format!("node {} lends {delivery:?}", self.guide.node() + 1));
-                queue.judge(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
+                queue.check(queue.acquisitions.borrow_mut().delivered(delivery, self.now()));
                 self.held.push(delivery);
                 // Kafka's clients would call it a gap, and have it deleted.
                 if !Batches::new(&batches)
                     .any(|batch| (batch.base_offset().0..batch.next_offset().0).contains(&offset))
                 {
-                    queue
-                        .scene
-                        .report(Promise::NoneIsLost, format!("{QUEUE}: {offset} is lent without its record"));
+                    queue.scene.report(
+                        Invariant::QueueLosesNothing,
+                        format!("{QUEUE}: {offset} is lent without its record"),
+                    );
                 }
             }
         }

@@ -2,8 +2,8 @@
 //! of several members may be under way at once, and some never get an answer; so a position is right when any order of
 //! what overlapped leads to it.
 
+use super::super::invariant::{Findings, Invariant};
 use super::super::part::PartKey;
-use super::super::promise::{Findings, Promise};
 use super::Named;
 use std::collections::BTreeMap;
 
@@ -108,7 +108,7 @@ impl Commits {
             let wanted: Vec<_> = commits.iter().filter(may_be).map(|commit| commit.offset).collect();
             let what =
                 format!("{group} has {found:?} committed for {}; it may be one of {wanted:?}", part.key);
-            findings.report(Promise::CommitKept, what);
+            findings.report(Invariant::GroupOffsetKept, what);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Whoever is no member any more commits nothing: neither in a generation that is over, nor under an id that a static
 //! member has given up, nor after a leave.
 
-use super::super::promise::{Findings, Promise};
+use super::super::invariant::{Findings, Invariant};
 use super::Credentials;
 use std::collections::BTreeMap;
 
@@ -63,6 +63,6 @@ impl Fences {
             return;
         };
         let what = format!("{by:?} committed positions of {group}, and {why}");
-        findings.report(Promise::FencedOut, what);
+        findings.report(Invariant::FormerMembersFenced, what);
     }
 }

@@ -3,9 +3,9 @@
 
 mod committed;
 mod fenced;
+mod liveness;
 mod owner;
-mod settles;
-mod stays;
+mod rebalances;
 
 pub use committed::CommitId;
 
@@ -13,7 +13,7 @@ use super::{Oracle, PartKey, TopicState};
 use committed::Commits;
 use fenced::Fences;
 use owner::Owners;
-use stays::RebalanceCauses;
+use rebalances::RebalanceCauses;
 use std::collections::BTreeMap;
 
 /// A partition as groups name it, whatever life its topic's name is in.
@@ -188,6 +188,6 @@ impl Oracle {
 
     /// A group was left alone when all faults had ended; `left` says what it has not come to.
     pub fn final_progress(&mut self, group: &str, left: Option<String>) {
-        settles::judge(group, left, &mut self.findings);
+        liveness::check(group, left, &mut self.findings);
     }
 }

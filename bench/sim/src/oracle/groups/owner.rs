@@ -1,6 +1,6 @@
 //! A partition has one owner in a generation, and a member one assignment, however often it asks.
 
-use super::super::promise::{Findings, Promise};
+use super::super::invariant::{Findings, Invariant};
 use super::{Credentials, Named};
 use std::collections::BTreeMap;
 
@@ -26,14 +26,14 @@ impl Owners {
                 let what = format!(
                     "{who} of {group} had {theirs:?} in generation {generation} and has {partitions:?} now"
                 );
-                findings.report(Promise::OneOwner, what);
+                findings.report(Invariant::OneOwnerPerGeneration, what);
             }
             let shared = theirs.iter().find(|one| other != who && partitions.contains(one));
             if let Some((topic, number)) = shared {
                 let what = format!(
                     "{topic} {number} belongs to {other} and to {who} in generation {generation} of {group}"
                 );
-                findings.report(Promise::OneOwner, what);
+                findings.report(Invariant::OneOwnerPerGeneration, what);
             }
         }
         response.insert(who.to_string(), partitions.to_vec());

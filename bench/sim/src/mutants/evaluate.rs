@@ -95,7 +95,7 @@ fn names(program: &Program) -> Result<Vec<String>, String> {
 
 /// Turns one mutant on and runs the tests that reach it: quick ones and those that find much come first, and no more than
 /// take so long together without a mutant.
-pub fn judge(site: &Site, number: u32, tests: &[Test], together: Duration) -> Verdict {
+pub fn evaluate(site: &Site, number: u32, tests: &[Test], together: Duration) -> Verdict {
     if !site.compiles {
         return Verdict::Unfit;
     }

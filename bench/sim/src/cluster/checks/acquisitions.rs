@@ -1,7 +1,7 @@
 //! What became of each record of a queue's partition, as its workers saw it. Answers take time and get lost: a promise counts as
 //! broken only where no order of events in the node explains what was seen.
 
-use crate::oracle::{Promise, Violation};
+use crate::oracle::{Invariant, Violation};
 use flumen_io::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,8 +54,8 @@ pub(in crate::cluster) struct Acquisitions {
     firsts: BTreeMap<(u32, i32), u64>,
 }
 
-fn broken(promise: Promise, what: String) -> Result<(), Violation> {
-    Err(Violation { promise, what })
+fn broken(invariant: Invariant, what: String) -> Result<(), Violation> {
+    Err(Violation { invariant, detail: what })
 }
 
 impl Acquisitions {
@@ -78,28 +78,28 @@ impl Acquisitions {
         record.seen += 1;
         if record.acknowledged_at.is_some_and(|at| at < requested_at) {
             return broken(
-                Promise::SettledStays,
+                Invariant::AcknowledgedNotRedelivered,
                 format!("{offset} was settled, and worker {worker} gets it"),
             );
         }
         if count > self.deliveries_max || (count <= record.counted.0 && record.counted.1 < requested_at) {
             let (counted, most) = (record.counted.0, self.deliveries_max);
             return broken(
-                Promise::EveryRecordEnds,
+                Invariant::DeliveryLimit,
                 format!("{offset} comes as delivery {count} of {most}, after {counted}"),
             );
         }
         let Some(term) = term.filter(|_| now < until) else { return Ok(()) };
         if let Some((old, _)) = record.held.filter(|(old, until)| old.term == Some(term) && now < *until) {
             return broken(
-                Promise::OneWorker,
+                Invariant::OneWorkerPerRecord,
                 format!("workers {} and {worker} have {offset} in term {term}", old.worker),
             );
         }
         record.held = Some((new, until));
         match (count == 1).then(|| self.firsts.insert((worker, term), offset)).flatten() {
             Some(before) if before > offset => {
-                broken(Promise::FirstInOrder, format!("{offset} comes first behind {before}"))
+                broken(Invariant::FirstDeliveriesInOrder, format!("{offset} comes first behind {before}"))
             }
             _ => Ok(()),
         }
@@ -149,7 +149,7 @@ impl Acquisitions {
             let record = self.records.get(offset).unwrap_or(&unseen);
             if !dead_letters.contains(offset) && !record.may_be_accepted {
                 return broken(
-                    Promise::NoneIsLost,
+                    Invariant::QueueLosesNothing,
                     format!("{offset} is gone, not accepted and without a dead letter"),
                 );
             }
@@ -160,7 +160,7 @@ impl Acquisitions {
                 let what = format!(
                     "{offset} has used {counted} deliveries: {seen} came, and {lost} answers were lost"
                 );
-                return broken(Promise::FewDuplicates, what);
+                return broken(Invariant::DeliveryCountAccurate, what);
             }
         }
         Ok(())
@@ -189,31 +189,35 @@ mod tests {
 
     #[test]
     fn a_second_delivery_breaks_a_promise_unless_something_explains_it() {
-        for (ack_type, second, now, promise) in [
-            (AckType::Accept, SECOND, 31, Some(Promise::SettledStays)),
+        for (ack_type, second, now, invariant) in [
+            (AckType::Accept, SECOND, 31, Some(Invariant::AcknowledgedNotRedelivered)),
             (AckType::Release, SECOND, 31, None),
-            (AckType::Release, Delivery { count: 1, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
-            (AckType::Release, Delivery { count: 4, ..SECOND }, 31, Some(Promise::EveryRecordEnds)),
-            (AckType::Release, Delivery { offset: 6, ..FIRST }, 31, Some(Promise::FirstInOrder)),
-            (AckType::Renew, SECOND, 115, Some(Promise::OneWorker)),
+            (AckType::Release, Delivery { count: 1, ..SECOND }, 31, Some(Invariant::DeliveryLimit)),
+            (AckType::Release, Delivery { count: 4, ..SECOND }, 31, Some(Invariant::DeliveryLimit)),
+            (AckType::Release, Delivery { offset: 6, ..FIRST }, 31, Some(Invariant::FirstDeliveriesInOrder)),
+            (AckType::Renew, SECOND, 115, Some(Invariant::OneWorkerPerRecord)),
             (AckType::Renew, SECOND, 120, None),
             (AckType::Renew, Delivery { term: Some(3), ..SECOND }, 31, None),
         ] {
             let found = after(ack_type).delivered(second, Mono(now)).err();
-            assert_eq!(found.map(|found| found.promise), promise, "{ack_type:?}, then {second:?} at {now}");
+            assert_eq!(
+                found.map(|found| found.invariant),
+                invariant,
+                "{ack_type:?}, then {second:?} at {now}"
+            );
         }
     }
 
     #[test]
     fn what_is_gone_was_accepted_or_has_earned_its_dead_letter() {
-        for (ack_type, dead_letter, promise) in [
+        for (ack_type, dead_letter, invariant) in [
             (AckType::Accept, None, None),
             (AckType::Reject, Some(7), None),
-            (AckType::Reject, None, Some(Promise::NoneIsLost)),
-            (AckType::Release, Some(7), Some(Promise::FewDuplicates)),
+            (AckType::Reject, None, Some(Invariant::QueueLosesNothing)),
+            (AckType::Release, Some(7), Some(Invariant::DeliveryCountAccurate)),
         ] {
             let found = after(ack_type).emptied(&dead_letter.into_iter().collect()).err();
-            assert_eq!(found.map(|found| found.promise), promise, "{ack_type:?}");
+            assert_eq!(found.map(|found| found.invariant), invariant, "{ack_type:?}");
         }
     }
 }

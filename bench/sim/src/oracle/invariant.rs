@@ -5,15 +5,15 @@ use std::fmt;
 
 /// What Flumen promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Promise {
+pub enum Invariant {
     /// A record that was acked is there, by the durability that it was acked with.
-    AckedIsThere,
+    AckedRecordsPresent,
     /// A record of an idempotent producer is there once at most; no subscriber gets a record twice.
-    OnceOnly,
+    NoDuplicates,
     /// Nothing is there that nobody sent.
-    NobodySent,
+    NoPhantomRecords,
     /// Records of a producer and partition lie in the order of sending.
-    Order,
+    ProducerOrder,
     /// Offsets have no holes, and nobody's reading skips a record.
     OffsetsAreDense,
     /// What was once seen at an offset is there for ever, or below the log start.
@@ -23,74 +23,74 @@ pub enum Promise {
     /// Nothing is read beyond the commit index, and that never runs back.
     CommitIndex,
     /// A position is what was asked last, and never ahead of what was delivered.
-    PositionKept,
+    SubscriptionOffsetKept,
     /// A partition has one owner in a generation of a consumer group.
-    OneOwner,
+    OneOwnerPerGeneration,
     /// Whoever is no member of a consumer group any more commits nothing.
-    FencedOut,
+    FormerMembersFenced,
     /// What a consumer group has committed is what was committed last.
-    CommitKept,
+    GroupOffsetKept,
     /// A consumer group rebalances for a cause alone, and a restart of its node is none.
-    GroupStays,
+    NoSpuriousRebalance,
     /// When faults end, every consumer group gets stable and reads to the end.
-    GroupSettles,
+    GroupStabilizes,
     /// Topics are there when they were made, and gone when they were deleted.
-    DeletedComesBack,
+    TopicExistence,
     /// A new topic shows nothing of an older one of its name.
-    OldDataShows,
+    NoDataFromDeletedTopic,
     /// Damage to acked data is reported.
-    DamageReported,
+    CorruptionReported,
     /// Damaged or foreign bytes are never served.
-    DamageServed,
+    CorruptionNotServed,
     /// The first record of a time is found.
     SeekByTime,
     /// A node serves, or says why not; it never fails without a cause.
     NodeServes,
     /// When faults end, every partition takes records again in time.
-    Heals,
+    RecoversAfterFaults,
     /// Memory stays within its limits, and recovery reads no more than the journals hold, in time.
-    Bounded,
+    BoundedResources,
     /// At the moment of an ack a majority of disks has the record.
-    MajorityHasIt,
+    DurableOnMajority,
     /// A partition has one leader in a term.
-    OneLeader,
+    OneLeaderPerTerm,
     /// Nobody is sent to the start or the end, and what was deleted stays so, whichever node answers.
-    NeverBack,
+    NoOffsetReset,
     /// No node says that a partition ends before what was acked, read or told.
-    EndStays,
+    EndOffsetMonotonic,
     /// While one node is in trouble the others serve.
-    ServesOn,
+    AvailableDuringFault,
     /// No ack while fewer replicas keep up than the topic wants.
     MinInSync,
     /// When faults end, every node has everything in time.
     CatchesUp,
     /// When faults end, all nodes have the same records, byte for byte.
-    SameOnAll,
+    ReplicasIdentical,
     /// Nothing that a node stores is deleted without an order.
-    DeletedByOrder,
+    NoUnrequestedDeletion,
     /// When faults end, journals have free files again in time.
-    JournalsFree,
+    JournalsReclaimed,
     /// Each acked record of a queue ends accepted, or as a dead letter.
-    NoneIsLost,
+    QueueLosesNothing,
     /// A record whose accept or rejection was answered is never delivered again.
-    SettledStays,
+    AcknowledgedNotRedelivered,
     /// No more deliveries are counted than workers got or lost, so no record is given up early.
-    FewDuplicates,
+    DeliveryCountAccurate,
     /// Under one leader a record has one worker at a time.
-    OneWorker,
+    OneWorkerPerRecord,
     /// Deliveries are counted, and end at the queue's limit.
-    EveryRecordEnds,
+    DeliveryLimit,
     /// When all is settled, no disk has anything of the queue.
-    EmptyIsEmpty,
+    EmptyQueueFreesDisk,
     /// First deliveries rise by offset.
-    FirstInOrder,
+    FirstDeliveriesInOrder,
     /// A bug shows as a panic of the simulated process.
     NoPanic,
     /// What was read from the seed alone.
     SameSeedSameTrace,
 }
 
-impl fmt::Display for Promise {
+impl fmt::Display for Invariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self:?}")
     }
@@ -100,14 +100,14 @@ impl fmt::Display for Promise {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// Which.
-    pub promise: Promise,
+    pub invariant: Invariant,
     /// What was seen, for a person.
-    pub what: String,
+    pub detail: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.what)
+        write!(f, "{}: {}", self.invariant, self.detail)
     }
 }
 
@@ -116,24 +116,24 @@ impl fmt::Display for Violation {
 pub struct Findings {
     found: Vec<Violation>,
     /// All that is promised; everything when none.
-    only: Option<&'static [Promise]>,
+    only: Option<&'static [Invariant]>,
 }
 
 /// What is promised over a disk that lies: says that it has written and has not, or wrote somewhere else, or forgets
 /// a durable name. A single node cannot keep what such a disk loses, nor always know of it.
-pub(super) const OVER_LIES: &[Promise] = &[
-    Promise::NobodySent,
-    Promise::OffsetsAreDense,
-    Promise::DamageServed,
-    Promise::DamageReported,
-    Promise::NodeServes,
-    Promise::NoPanic,
+pub(super) const WITH_LYING_DISK: &[Invariant] = &[
+    Invariant::NoPhantomRecords,
+    Invariant::OffsetsAreDense,
+    Invariant::CorruptionNotServed,
+    Invariant::CorruptionReported,
+    Invariant::NodeServes,
+    Invariant::NoPanic,
 ];
 
 impl Findings {
     /// From now on nothing else is promised.
-    pub(super) fn only(&mut self, promises: &'static [Promise]) {
-        self.only = Some(promises);
+    pub(super) fn only(&mut self, invariants: &'static [Invariant]) {
+        self.only = Some(invariants);
     }
 
     /// Whether everything is promised.
@@ -142,10 +142,10 @@ impl Findings {
     }
 
     /// A promise is broken.
-    pub fn report(&mut self, promise: Promise, what: String) {
-        let is_promised = self.only.is_none_or(|only| only.contains(&promise));
-        if is_promised && self.found.iter().all(|known| known.promise != promise) {
-            self.found.push(Violation { promise, what });
+    pub fn report(&mut self, invariant: Invariant, what: String) {
+        let is_checked = self.only.is_none_or(|only| only.contains(&invariant));
+        if is_checked && self.found.iter().all(|known| known.invariant != invariant) {
+            self.found.push(Violation { invariant, detail: what });
         }
     }
 

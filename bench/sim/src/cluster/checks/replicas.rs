@@ -1,7 +1,7 @@
 //! All nodes have the same records, byte for byte, and none has let go of any that nobody asked it to delete. Looks at what
 //! lies on the disks when all nodes are gone.
 
-use crate::oracle::Promise;
+use crate::oracle::Invariant;
 use flumen_model::batch::Batches;
 use flumen_node::simulated::Copy;
 
@@ -15,11 +15,11 @@ pub(in crate::cluster) struct Wanted {
 }
 
 /// Compares what the nodes' disks have, where that is to be known. Gives the bytes that at least two of them have.
-pub(in crate::cluster) fn judge(
+pub(in crate::cluster) fn check(
     copies: &[Option<Vec<Copy>>],
     wanted: &[Wanted],
     replicas: usize,
-    findings: &mut impl FnMut(Promise, String),
+    findings: &mut impl FnMut(Invariant, String),
 ) -> u64 {
     let mut compared = 0;
     for Wanted { topic, number, trim_requested } in wanted {
@@ -34,14 +34,14 @@ pub(in crate::cluster) fn judge(
                     continue;
                 }
                 let what = format!("node {} has nothing of {topic} {number} any more", node + 1);
-                findings(Promise::DeletedByOrder, what);
+                findings(Invariant::NoUnrequestedDeletion, what);
                 continue;
             };
             if copy.log_start.0 > *trim_requested {
                 let (start, node) = (copy.log_start, node + 1);
                 let what =
                     format!("{topic} {number} begins at {start} on node {node}, and nobody asked for that");
-                findings(Promise::DeletedByOrder, what);
+                findings(Invariant::NoUnrequestedDeletion, what);
             }
             seen.push((node, copy));
         }
@@ -58,7 +58,7 @@ pub(in crate::cluster) fn judge(
                     one + 1,
                     other + 1
                 );
-                findings(Promise::SameOnAll, what);
+                findings(Invariant::ReplicasIdentical, what);
             }
         }
     }

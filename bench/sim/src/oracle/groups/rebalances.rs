@@ -1,7 +1,7 @@
 //! A group rebalances for a cause alone: somebody joins, leaves or falls silent. That its node was started anew is none,
 //! when all members are heard of again within their sessions.
 
-use super::super::promise::{Findings, Promise};
+use super::super::invariant::{Findings, Invariant};
 use super::Credentials;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,7 @@ impl RebalanceCauses {
         if !has_cause {
             let what =
                 format!("{member:?} of {group} must join again, and nobody joined, left or fell silent");
-            findings.report(Promise::GroupStays, what);
+            findings.report(Invariant::NoSpuriousRebalance, what);
         }
     }
 
