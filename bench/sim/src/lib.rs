@@ -14,12 +14,12 @@
 
 pub mod chance;
 pub mod cluster;
+pub mod injected_bugs;
 pub mod load;
 pub mod mutants;
 pub mod oracle;
 pub mod payload;
 pub mod plan;
-pub mod planted;
 pub mod report;
 pub mod run;
 pub mod scenario;

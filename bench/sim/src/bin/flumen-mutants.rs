@@ -4,12 +4,12 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use clap::Parser;
+use flumen_sim::injected_bugs::scratch::Scratch;
 use flumen_sim::mutants::evaluate::{self, Verdict};
-use flumen_sim::mutants::hunters::Hunters;
+use flumen_sim::mutants::simulators::Simulators;
 use flumen_sim::mutants::table::{self, KnownSurvivors};
 use flumen_sim::mutants::{build, build::Site};
 use flumen_sim::plan::STEPS;
-use flumen_sim::planted::scratch::Scratch;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -66,7 +66,7 @@ fn run(args: &Args) -> Result<usize, String> {
     let bar = bar(sites.len() as u64);
     bar.set_message("the tests are built");
     let programs = build::build(&scratch, &mut sites)?;
-    let hunters = (args.seeds > 0).then(|| Hunters::build(&scratch, args.seeds, STEPS)).transpose()?;
+    let simulators = (args.seeds > 0).then(|| Simulators::build(&scratch, args.seeds, STEPS)).transpose()?;
     let longest = Duration::from_secs(args.longest);
     let tests = evaluate::measure_coverage(&programs, scratch.folder(), longest, &|test, stays| {
         bar.set_message(test.to_string());
@@ -81,8 +81,10 @@ fn run(args: &Args) -> Result<usize, String> {
             let evaluate = |at: usize| {
                 let (site, number) = (&sites[at], at as u32 + 1);
                 let verdict = evaluate::evaluate(site, number, &tests, Duration::from_secs(args.together));
-                match &hunters {
-                    Some(hunters) => hunters.evaluate(site, number, verdict).expect("they were just built"),
+                match &simulators {
+                    Some(simulators) => {
+                        simulators.evaluate(site, number, verdict).expect("they were just built")
+                    }
                     None => verdict,
                 }
             };
@@ -101,7 +103,7 @@ fn run(args: &Args) -> Result<usize, String> {
     bar.finish_and_clear();
     let done: Vec<(&Site, Verdict)> = sites.iter().zip(done.into_values()).collect();
     println!("\n{}", table::markdown(&done, &known));
-    scratch.plant(&[])?;
+    scratch.inject(&[])?;
     Ok(done.iter().filter(|(site, verdict)| is_left(site, verdict, &known)).count())
 }
 

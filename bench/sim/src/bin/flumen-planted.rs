@@ -4,19 +4,19 @@
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use clap::Parser;
+use flumen_sim::injected_bugs::detector::{Detector, Outcome, line_of};
+use flumen_sim::injected_bugs::patch::{self, InjectedBug};
+use flumen_sim::injected_bugs::scratch::Scratch;
+use flumen_sim::injected_bugs::search::Search;
+use flumen_sim::injected_bugs::table;
 use flumen_sim::plan::STEPS;
-use flumen_sim::planted::chase::{Chase, Outcome, line_of};
-use flumen_sim::planted::hunt::Hunt;
-use flumen_sim::planted::patch::{self, Planted};
-use flumen_sim::planted::scratch::Scratch;
-use flumen_sim::planted::table;
 use flumen_sim::run::quiet_panics;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Faults of one turn.
-const A_TURN: usize = 3;
+const BUGS_PER_TURN: usize = 3;
 
 /// Shows that the simulator finds the mistakes it is there for.
 #[derive(Debug, Parser)]
@@ -58,8 +58,9 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let done = match args.hunt {
         true => hunt(&args),
-        false => faults(&args)
-            .and_then(|faults| if args.check { check(&args, &faults) } else { find(&args, &faults) }),
+        false => {
+            bugs(&args).and_then(|bugs| if args.check { check(&args, &bugs) } else { find(&args, &bugs) })
+        }
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
@@ -74,7 +75,7 @@ fn main() -> ExitCode {
 fn hunt(args: &Args) -> Result<bool, String> {
     let seeds = args.seeds.as_deref().and_then(|seeds| seeds.split_once(".."));
     let seeds = seeds.and_then(|(first, last)| Some((first.parse().ok()?, last.parse().ok()?)));
-    let hunt = Hunt {
+    let hunt = Search {
         scenarios: args.scenario.clone(),
         seeds: seeds.ok_or("--hunt needs --seeds FIRST..LAST")?,
         steps: args.steps,
@@ -99,21 +100,21 @@ fn root() -> PathBuf {
 }
 
 /// The faults that were asked for.
-fn faults(args: &Args) -> Result<Vec<Planted>, String> {
+fn bugs(args: &Args) -> Result<Vec<InjectedBug>, String> {
     let all = patch::all(&root().join("bench/sim/planted"))?;
-    let named = |fault: &Planted| args.only.iter().any(|name| fault.name.starts_with(name.as_str()));
-    let mut faults: Vec<Planted> =
-        all.into_iter().filter(|fault| args.only.is_empty() || named(fault)).collect();
-    if faults.is_empty() {
+    let named = |bug: &InjectedBug| args.only.iter().any(|name| bug.name.starts_with(name.as_str()));
+    let mut bugs: Vec<InjectedBug> =
+        all.into_iter().filter(|bug| args.only.is_empty() || named(bug)).collect();
+    if bugs.is_empty() {
         return Err(format!("there is no planted fault {}", args.only.join(", ")));
     }
     if let Some(turn) = args.turn {
-        faults.retain(|fault| !fault.rare);
-        let first = (turn as usize).wrapping_mul(A_TURN) % faults.len();
-        faults.rotate_left(first);
-        faults.truncate(A_TURN);
+        bugs.retain(|bug| !bug.rare);
+        let first = (turn as usize).wrapping_mul(BUGS_PER_TURN) % bugs.len();
+        bugs.rotate_left(first);
+        bugs.truncate(BUGS_PER_TURN);
     }
-    Ok(faults)
+    Ok(bugs)
 }
 
 fn scratch(args: &Args) -> Result<Scratch, String> {
@@ -122,38 +123,38 @@ fn scratch(args: &Args) -> Result<Scratch, String> {
 }
 
 /// Many faults are type-checked at once where they fit beside each other; one by one only to say which it is.
-fn check(args: &Args, faults: &[Planted]) -> Result<bool, String> {
+fn check(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     let scratch = scratch(args)?;
-    let bar = bar(faults.len() as u64, "faults");
-    let (groups, mut wrong) = scratch.groups(faults);
+    let bar = bar(bugs.len() as u64, "faults");
+    let (groups, mut wrong) = scratch.groups(bugs);
     for group in groups {
         bar.set_message(group[0].name.clone());
-        if scratch.plant(&group).and_then(|()| scratch.check()).is_err() {
-            let alone = |fault: &&Planted| scratch.plant(&[fault]).and_then(|()| scratch.check());
-            let named = |fault: &&Planted| alone(fault).err().map(|error| format!("{}: {error}", fault.name));
+        if scratch.inject(&group).and_then(|()| scratch.check()).is_err() {
+            let alone = |bug: &&InjectedBug| scratch.inject(&[bug]).and_then(|()| scratch.check());
+            let named = |bug: &&InjectedBug| alone(bug).err().map(|error| format!("{}: {error}", bug.name));
             wrong.extend(group.iter().filter_map(named));
         }
         bar.inc(group.len() as u64);
     }
     bar.finish_and_clear();
-    scratch.plant(&[])?;
+    scratch.inject(&[])?;
     wrong.iter().for_each(|why| println!("{why}"));
-    println!("{} planted faults, {} of them do not fit or compile", faults.len(), wrong.len());
+    println!("{} planted faults, {} of them do not fit or compile", bugs.len(), wrong.len());
     Ok(wrong.is_empty())
 }
 
-fn find(args: &Args, faults: &[Planted]) -> Result<bool, String> {
+fn find(args: &Args, bugs: &[InjectedBug]) -> Result<bool, String> {
     let scratch = scratch(args)?;
-    let chase = Chase::new(&scratch, args.seeds_max, args.steps);
+    let detector = Detector::new(&scratch, args.seeds_max, args.steps);
     let mut outcomes: Vec<Outcome> = Vec::new();
-    for (at, fault) in faults.iter().enumerate() {
+    for (at, bug) in bugs.iter().enumerate() {
         let bar = bar(args.seeds_max, "seeds");
-        bar.set_message(format!("{}/{} {}", at + 1, faults.len(), fault.name));
-        outcomes.push(chase.run(fault, &|seed| bar.set_position(seed)));
+        bar.set_message(format!("{}/{} {}", at + 1, bugs.len(), bug.name));
+        outcomes.push(detector.run(bug, &|seed| bar.set_position(seed)));
         bar.finish_and_clear();
         println!("{}", table::line(&outcomes[at]));
     }
-    scratch.plant(&[])?;
+    scratch.inject(&[])?;
     if args.markdown {
         println!("\n{}", table::markdown(&outcomes));
     }

@@ -4,7 +4,7 @@
 use super::find::{self, Mutant};
 use super::switch;
 use super::weave::{Woven, weave};
-use crate::planted::scratch::Scratch;
+use crate::injected_bugs::scratch::Scratch;
 use cargo_metadata::Message;
 use cargo_metadata::diagnostic::{Diagnostic, DiagnosticLevel};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@
 pub mod build;
 pub mod evaluate;
 pub mod find;
-pub mod hunters;
+pub mod simulators;
 pub mod switch;
 pub mod table;
 pub mod weave;

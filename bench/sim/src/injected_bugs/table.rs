@@ -1,6 +1,6 @@
 //! The table of faults: which was found by what, after how many seeds. Pure.
 
-use super::chase::Outcome;
+use super::detector::Outcome;
 
 /// What is said of a finding, at most.
 const WHAT_CHARS_MAX: usize = 110;
@@ -10,14 +10,14 @@ pub fn markdown(outcomes: &[Outcome]) -> String {
     let mut out =
         String::from("| fault | mistake | run | seeds | what fired | time |\n|---|---|---|--:|---|--:|\n");
     for outcome in outcomes {
-        let Outcome { fault, seeds, .. } = outcome;
+        let Outcome { bug, seeds, .. } = outcome;
         out += &format!(
             "| {} | {} | {} | {} | {} | {} |\n",
-            fault.name,
-            fault.mistake,
-            whence(outcome),
+            bug.name,
+            bug.mistake,
+            source(outcome),
             if outcome.found.is_some() { seeds.to_string() } else { format!("not in {seeds}") },
-            fired(outcome).replace('|', "/"),
+            detected_by(outcome).replace('|', "/"),
             time(outcome)
         );
     }
@@ -26,26 +26,29 @@ pub fn markdown(outcomes: &[Outcome]) -> String {
 
 /// One fault, for a person at a terminal.
 pub fn line(outcome: &Outcome) -> String {
-    let Outcome { fault, seeds, .. } = outcome;
+    let Outcome { bug, seeds, .. } = outcome;
     let verdict = if outcome.found.is_some() { "found" } else { "NOT FOUND" };
-    let void = match outcome.void.len() {
+    let failing_without_bug = match outcome.failing_without_bug.len() {
         0 => String::new(),
-        void => format!(" ({void} seeds fail without it: {:?})", &outcome.void[..void.min(5)]),
+        failing_without_bug => format!(
+            " ({failing_without_bug} seeds fail without it: {:?})",
+            &outcome.failing_without_bug[..failing_without_bug.min(5)]
+        ),
     };
-    let (name, time) = (&fault.name, time(outcome));
+    let (name, time) = (&bug.name, time(outcome));
     format!(
-        "{name:<34} {verdict:<9} {seeds:>5} seeds {time:>7}  {:<18} {}{void}",
-        whence(outcome),
-        fired(outcome)
+        "{name:<34} {verdict:<9} {seeds:>5} seeds {time:>7}  {:<18} {}{failing_without_bug}",
+        source(outcome),
+        detected_by(outcome)
     )
 }
 
 /// One word on a fault: what was found of it, and whether that is what its head says.
-fn fired(outcome: &Outcome) -> String {
+fn detected_by(outcome: &Outcome) -> String {
     match (&outcome.found, &outcome.error) {
         (Some((_, found)), _) => {
             let what: String = found.detail.chars().take(WHAT_CHARS_MAX).collect();
-            let is_named = found.invariant.is_empty() || outcome.fault.invariants.contains(&found.invariant);
+            let is_named = found.invariant.is_empty() || outcome.bug.invariants.contains(&found.invariant);
             let other = if is_named { "" } else { " (another promise than its head says)" };
             let colon = if found.invariant.is_empty() { "" } else { ": " };
             format!("{}{colon}{what}{other}", found.invariant)
@@ -55,8 +58,8 @@ fn fired(outcome: &Outcome) -> String {
     }
 }
 
-fn whence(outcome: &Outcome) -> String {
-    match (&outcome.found, outcome.fault.run.name()) {
+fn source(outcome: &Outcome) -> String {
+    match (&outcome.found, outcome.bug.run.name()) {
         (Some((_, found)), run) => format!("{run} {}", found.scenario),
         (None, run) => run.to_string(),
     }

@@ -1,9 +1,9 @@
 //! A hunt from outside: a process of its own runs the seeds, since a build with a mistake in it may hang or die. What it
 //! finds counts only when the same seed finds nothing without the mistake.
 
-use super::hunt::Found;
-use super::patch::{Planted, Run};
+use super::patch::{InjectedBug, Simulator};
 use super::scratch::Scratch;
+use super::search::Detection;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -13,17 +13,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// A seed that takes longer than this hangs.
-const SEED_WITHIN: Duration = Duration::from_secs(300);
+const SEED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What came of a fault.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The fault.
-    pub fault: Planted,
+    pub bug: InjectedBug,
     /// What was found, and after how many seeds.
-    pub found: Option<(u64, Found)>,
+    pub found: Option<(u64, Detection)>,
     /// Seeds that fail without the fault too, and so say nothing.
-    pub void: Vec<u64>,
+    pub failing_without_bug: Vec<u64>,
     /// Seeds that were run.
     pub seeds: u64,
     /// What building took, and the seeds.
@@ -33,7 +33,7 @@ pub struct Outcome {
 }
 
 /// Finds faults, one after the other.
-pub struct Chase<'a> {
+pub struct Detector<'a> {
     scratch: &'a Scratch,
     seeds_max: u64,
     steps: u64,
@@ -41,23 +41,23 @@ pub struct Chase<'a> {
     bases: RefCell<BTreeMap<&'static str, PathBuf>>,
 }
 
-impl<'a> Chase<'a> {
+impl<'a> Detector<'a> {
     /// Hunts in a copy of the sources, with so many seeds at most for each fault.
-    pub fn new(scratch: &'a Scratch, seeds_max: u64, steps: u64) -> Chase<'a> {
-        Chase { scratch, seeds_max, steps, bases: RefCell::default() }
+    pub fn new(scratch: &'a Scratch, seeds_max: u64, steps: u64) -> Detector<'a> {
+        Detector { scratch, seeds_max, steps, bases: RefCell::default() }
     }
 
     /// What a simulator's findings are compared with: for whole nodes this very program, which has no fault.
-    fn base(&self, run: Run) -> Result<PathBuf, String> {
+    fn base(&self, run: Simulator) -> Result<PathBuf, String> {
         if let Some(base) = self.bases.borrow().get(run.name()) {
             return Ok(base.clone());
         }
         let base = match run {
-            Run::Sim | Run::Cluster => {
+            Simulator::Sim | Simulator::Cluster => {
                 std::env::current_exe().map_err(|error| format!("this program is not found: {error}"))?
             }
-            Run::Ring => {
-                self.scratch.plant(&[])?;
+            Simulator::Raft => {
+                self.scratch.inject(&[])?;
                 self.scratch.build(run, "base")?
             }
         };
@@ -66,75 +66,76 @@ impl<'a> Chase<'a> {
     }
 
     /// Plants one fault and runs seeds until it is found, telling how far it is.
-    pub fn run(&self, fault: &Planted, progress: &dyn Fn(u64)) -> Outcome {
+    pub fn run(&self, bug: &InjectedBug, progress: &dyn Fn(u64)) -> Outcome {
         let began = Instant::now();
         let nothing = (Duration::ZERO, Duration::ZERO);
         let mut outcome = Outcome {
-            fault: fault.clone(),
+            bug: bug.clone(),
             found: None,
-            void: Vec::new(),
+            failing_without_bug: Vec::new(),
             seeds: 0,
             took: nothing,
             error: None,
         };
-        let built = self.base(fault.run).and_then(|base| {
-            self.scratch.plant(&[fault])?;
-            Ok((base, self.scratch.build(fault.run, "planted")?))
+        let built = self.base(bug.run).and_then(|base| {
+            self.scratch.inject(&[bug])?;
+            Ok((base, self.scratch.build(bug.run, "planted")?))
         });
         outcome.took.0 = began.elapsed();
-        let hunted = built.and_then(|(base, hunter)| self.hunt(&base, &hunter, &mut outcome, progress));
-        outcome.error = hunted.err();
+        let searched =
+            built.and_then(|(base, simulator)| self.search(&base, &simulator, &mut outcome, progress));
+        outcome.error = searched.err();
         outcome.took.1 = began.elapsed() - outcome.took.0;
         outcome
     }
 
-    fn hunt(
+    fn search(
         &self,
         base: &Path,
-        hunter: &Path,
+        simulator: &Path,
         outcome: &mut Outcome,
         progress: &dyn Fn(u64),
     ) -> Result<(), String> {
         let mut first = 1;
         while first <= self.seeds_max {
             let seeds = (first, self.seeds_max);
-            let command = self.command(hunter, &outcome.fault, seeds);
-            let Some((seed, found)) = watch(command, outcome.fault.run, seeds, SEED_WITHIN, progress)? else {
+            let command = self.command(simulator, &outcome.bug, seeds);
+            let Some((seed, found)) = watch(command, outcome.bug.run, seeds, SEED_TIMEOUT, progress)? else {
                 outcome.seeds = self.seeds_max;
                 return Ok(());
             };
             outcome.seeds = seed;
-            let command = self.command(base, &outcome.fault, (seed, seed));
-            if watch(command, outcome.fault.run, (seed, seed), SEED_WITHIN, &|_| {})?.is_none() {
+            let command = self.command(base, &outcome.bug, (seed, seed));
+            if watch(command, outcome.bug.run, (seed, seed), SEED_TIMEOUT, &|_| {})?.is_none() {
                 outcome.found = Some((seed, found));
                 return Ok(());
             }
-            outcome.void.push(seed);
+            outcome.failing_without_bug.push(seed);
             first = seed + 1;
         }
         Ok(())
     }
 
-    fn command(&self, hunter: &Path, fault: &Planted, seeds: (u64, u64)) -> Command {
-        let mut command = Command::new(hunter);
-        command.args(arguments(fault.run, seeds, self.steps));
-        match fault.run {
-            Run::Sim | Run::Cluster => {
-                command.args(fault.scenarios.iter().flat_map(|scenario| ["--scenario", scenario]))
+    fn command(&self, simulator: &Path, bug: &InjectedBug, seeds: (u64, u64)) -> Command {
+        let mut command = Command::new(simulator);
+        command.args(arguments(bug.run, seeds, self.steps));
+        match bug.run {
+            Simulator::Sim | Simulator::Cluster => {
+                command.args(bug.scenarios.iter().flat_map(|scenario| ["--scenario", scenario]))
             }
-            Run::Ring => command.args(fault.scenarios.iter().take(1).flat_map(|mode| ["--mode", mode])),
+            Simulator::Raft => command.args(bug.scenarios.iter().take(1).flat_map(|mode| ["--mode", mode])),
         };
         command
     }
 }
 
 /// What a hunter is told, so that it says what [`watch`] understands.
-pub fn arguments(run: Run, seeds: (u64, u64), steps: u64) -> Vec<String> {
+pub fn arguments(run: Simulator, seeds: (u64, u64), steps: u64) -> Vec<String> {
     let seeds = format!("{}..{}", seeds.0, seeds.1);
     let rest = match run {
-        Run::Sim => vec!["--hunt".to_string(), "--steps".to_string(), steps.to_string()],
-        Run::Cluster => vec!["--hunt".to_string(), "--cluster".to_string()],
-        Run::Ring => vec!["--keep-going".to_string(), "--hashes".to_string()],
+        Simulator::Sim => vec!["--hunt".to_string(), "--steps".to_string(), steps.to_string()],
+        Simulator::Cluster => vec!["--hunt".to_string(), "--cluster".to_string()],
+        Simulator::Raft => vec!["--keep-going".to_string(), "--hashes".to_string()],
     };
     ["--seeds".to_string(), seeds].into_iter().chain(rest).collect()
 }
@@ -145,32 +146,36 @@ pub fn arguments(run: Run, seeds: (u64, u64), steps: u64) -> Vec<String> {
 /// It cannot be started.
 pub fn watch(
     mut command: Command,
-    run: Run,
+    run: Simulator,
     seeds: (u64, u64),
     within: Duration,
     progress: &dyn Fn(u64),
-) -> Result<Option<(u64, Found)>, String> {
+) -> Result<Option<(u64, Detection)>, String> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let child = command.spawn().map_err(|error| format!("{command:?}: {error}"))?;
-    let mut hunter = Hunter(child);
-    let lines = lines_of(&mut hunter);
+    let mut simulator = SimProcess(child);
+    let lines = lines_of(&mut simulator);
     let mut seed = seeds.0;
     loop {
         let line = match lines.recv_timeout(within) {
             Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => return Ok(Some((seed, odd("Hangs", "a seed does not end")))),
-            Err(RecvTimeoutError::Disconnected) => return Ok(Some((seed, odd("Dies", "the process died")))),
+            Err(RecvTimeoutError::Timeout) => {
+                return Ok(Some((seed, external_detection("Hangs", "a seed does not end"))));
+            }
+            Err(RecvTimeoutError::Disconnected) => {
+                return Ok(Some((seed, external_detection("Dies", "the process died"))));
+            }
         };
-        match Said::of(&line, run) {
-            Some(Said::Over) => return Ok(None),
-            Some(Said::Seed(done)) => {
+        match OutputLine::of(&line, run) {
+            Some(OutputLine::Over) => return Ok(None),
+            Some(OutputLine::Seed(done)) => {
                 progress(done);
                 seed = done + 1;
                 if done == seeds.1 {
                     return Ok(None);
                 }
             }
-            Some(Said::Found(seed, found)) => return Ok(Some((seed, found))),
+            Some(OutputLine::Detection(seed, found)) => return Ok(Some((seed, found))),
             None => {}
         }
     }
@@ -178,52 +183,52 @@ pub fn watch(
 
 /// One thing that a hunter says.
 #[derive(Debug, PartialEq, Eq)]
-enum Said {
+enum OutputLine {
     Seed(u64),
-    Found(u64, Found),
+    Detection(u64, Detection),
     Over,
 }
 
-impl Said {
-    fn of(line: &str, run: Run) -> Option<Said> {
+impl OutputLine {
+    fn of(line: &str, run: Simulator) -> Option<OutputLine> {
         match run {
-            Run::Sim | Run::Cluster => Said::of_sim(line),
-            Run::Ring => Said::of_ring(line),
+            Simulator::Sim | Simulator::Cluster => OutputLine::of_sim(line),
+            Simulator::Raft => OutputLine::of_raft(line),
         }
     }
 
-    fn of_sim(line: &str) -> Option<Said> {
+    fn of_sim(line: &str) -> Option<OutputLine> {
         match line.split('\t').collect::<Vec<_>>()[..] {
-            ["seed", number] => Some(Said::Seed(number.parse().ok()?)),
-            ["over"] => Some(Said::Over),
+            ["seed", number] => Some(OutputLine::Seed(number.parse().ok()?)),
+            ["over"] => Some(OutputLine::Over),
             ["found", number, scenario, invariant, what] => {
                 let found =
-                    Found { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() };
-                Some(Said::Found(number.parse().ok()?, found))
+                    Detection { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() };
+                Some(OutputLine::Detection(number.parse().ok()?, found))
             }
             _ => None,
         }
     }
 
     /// The ring's own lines: `seed 7 mode calm: why` and, of a seed that holds, `seed 7 calm trace 0123`.
-    fn of_ring(line: &str) -> Option<Said> {
+    fn of_raft(line: &str) -> Option<OutputLine> {
         let mut words = line.split_whitespace();
         let seed = words.next().filter(|word| *word == "seed").and_then(|_| words.next()?.parse().ok())?;
         if let Some((head, what)) = line.split_once(": ")
             && words.next() == Some("mode")
         {
             let mode = head.rsplit(' ').next().unwrap_or_default();
-            let found = Found { scenario: mode.into(), invariant: String::new(), detail: what.into() };
-            return Some(Said::Found(seed, found));
+            let found = Detection { scenario: mode.into(), invariant: String::new(), detail: what.into() };
+            return Some(OutputLine::Detection(seed, found));
         }
-        line.contains(" trace ").then_some(Said::Seed(seed))
+        line.contains(" trace ").then_some(OutputLine::Seed(seed))
     }
 }
 
 /// A process that ends with its holder.
-struct Hunter(Child);
+struct SimProcess(Child);
 
-impl Drop for Hunter {
+impl Drop for SimProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -231,14 +236,14 @@ impl Drop for Hunter {
 }
 
 /// What shows from outside alone.
-fn odd(invariant: &str, what: &str) -> Found {
-    Found { scenario: "-".into(), invariant: invariant.into(), detail: what.into() }
+fn external_detection(invariant: &str, what: &str) -> Detection {
+    Detection { scenario: "-".into(), invariant: invariant.into(), detail: what.into() }
 }
 
 #[allow(clippy::disallowed_methods)] // The pipe of a real process; nothing simulated waits for it.
-fn lines_of(hunter: &mut Hunter) -> Receiver<String> {
+fn lines_of(simulator: &mut SimProcess) -> Receiver<String> {
     let (sender, receiver) = channel();
-    let stdout = hunter.0.stdout.take().expect("it was asked for");
+    let stdout = simulator.0.stdout.take().expect("it was asked for");
     drop(std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             if sender.send(line).is_err() {
@@ -250,10 +255,10 @@ fn lines_of(hunter: &mut Hunter) -> Receiver<String> {
 }
 
 /// One thing that a hunter says, as a line.
-pub fn line_of(seed: u64, found: Option<&Found>) -> String {
+pub fn line_of(seed: u64, found: Option<&Detection>) -> String {
     match found {
         None => format!("seed\t{seed}"),
-        Some(Found { scenario, invariant, detail: what }) => {
+        Some(Detection { scenario, invariant, detail: what }) => {
             let what: String = what.split_whitespace().collect::<Vec<_>>().join(" ");
             format!("found\t{seed}\t{scenario}\t{invariant}\t{what}")
         }
@@ -264,23 +269,26 @@ pub fn line_of(seed: u64, found: Option<&Found>) -> String {
 mod tests {
     use super::*;
 
-    fn found(scenario: &str, invariant: &str, what: &str) -> Found {
-        Found { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() }
+    fn found(scenario: &str, invariant: &str, what: &str) -> Detection {
+        Detection { scenario: scenario.into(), invariant: invariant.into(), detail: what.into() }
     }
 
     #[test]
     fn what_a_hunter_says_is_understood() {
         let one = found("power", "Order", "one is before two");
-        assert_eq!(Said::of_sim(&line_of(7, Some(&one))), Some(Said::Found(7, one)));
-        assert_eq!(Said::of_sim(&line_of(7, None)), Some(Said::Seed(7)));
-        assert_eq!(Said::of_sim("over"), Some(Said::Over));
+        assert_eq!(OutputLine::of_sim(&line_of(7, Some(&one))), Some(OutputLine::Detection(7, one)));
+        assert_eq!(OutputLine::of_sim(&line_of(7, None)), Some(OutputLine::Seed(7)));
+        assert_eq!(OutputLine::of_sim("over"), Some(OutputLine::Over));
     }
 
     #[test]
     fn what_the_ring_says_is_understood() {
         let one = found("hot-solo", "", "two leaders: 1 and 2");
-        assert_eq!(Said::of_ring("seed 7 mode hot-solo: two leaders: 1 and 2"), Some(Said::Found(7, one)));
-        assert_eq!(Said::of_ring("seed      7 calm      trace 00ff"), Some(Said::Seed(7)));
-        assert_eq!(Said::of_ring("  messages lost   12"), None);
+        assert_eq!(
+            OutputLine::of_raft("seed 7 mode hot-solo: two leaders: 1 and 2"),
+            Some(OutputLine::Detection(7, one))
+        );
+        assert_eq!(OutputLine::of_raft("seed      7 calm      trace 00ff"), Some(OutputLine::Seed(7)));
+        assert_eq!(OutputLine::of_raft("  messages lost   12"), None);
     }
 }

@@ -11,7 +11,7 @@ use crate::scenario::Scenario;
 
 /// Which seeds to run, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hunt {
+pub struct Search {
     /// Scenarios in turn; none lets each seed draw its own.
     pub scenarios: Vec<String>,
     /// The first seed and the last.
@@ -24,7 +24,7 @@ pub struct Hunt {
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct Detection {
     /// In which scenario.
     pub scenario: String,
     /// The promise's name.
@@ -33,12 +33,12 @@ pub struct Found {
     pub detail: String,
 }
 
-impl Hunt {
+impl Search {
     /// Runs the seeds and calls `tell` with each and what it found, until it says that this is enough.
     ///
     /// # Errors
     /// A scenario that there is none of.
-    pub fn go(&self, mut report: impl FnMut(u64, Option<Found>) -> bool) -> Result<(), String> {
+    pub fn go(&self, mut report: impl FnMut(u64, Option<Detection>) -> bool) -> Result<(), String> {
         for seed in self.seeds.0..=self.seeds.1 {
             let found = self.one(seed)?;
             if !report(seed, found) {
@@ -54,7 +54,7 @@ impl Hunt {
         (count > 0).then(|| self.scenarios[(seed.saturating_sub(1) % count) as usize].as_str())
     }
 
-    fn one(&self, seed: u64) -> Result<Option<Found>, String> {
+    fn one(&self, seed: u64) -> Result<Option<Detection>, String> {
         if self.cluster {
             return self.one_cluster(seed);
         }
@@ -63,21 +63,21 @@ impl Hunt {
             None => Scenario::drawn(seed),
         };
         let verdict = run(&Plan::of(seed, scenario, self.steps), EventLog::silent());
-        Ok(verdict.violation.map(|violation| Found::new(scenario.name, violation)))
+        Ok(verdict.violation.map(|violation| Detection::new(scenario.name, violation)))
     }
 
-    fn one_cluster(&self, seed: u64) -> Result<Option<Found>, String> {
+    fn one_cluster(&self, seed: u64) -> Result<Option<Detection>, String> {
         let scenario: &'static ClusterScenario = match self.scenario(seed) {
             Some(name) => name.parse()?,
             None => ClusterScenario::drawn(seed),
         };
         let verdict = cluster::run::run(&ClusterPlan::of(seed, scenario, OUTAGE_MAX), EventLog::silent());
-        Ok(verdict.violation.map(|violation| Found::new(scenario.name, violation)))
+        Ok(verdict.violation.map(|violation| Detection::new(scenario.name, violation)))
     }
 }
 
-impl Found {
-    fn new(scenario: &str, Violation { invariant, detail: what }: Violation) -> Found {
-        Found { scenario: scenario.to_string(), invariant: invariant.to_string(), detail: what }
+impl Detection {
+    fn new(scenario: &str, Violation { invariant, detail: what }: Violation) -> Detection {
+        Detection { scenario: scenario.to_string(), invariant: invariant.to_string(), detail: what }
     }
 }

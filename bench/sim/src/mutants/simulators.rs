@@ -4,35 +4,35 @@
 use super::build::Site;
 use super::evaluate::{MEMORY_KIB, Verdict};
 use super::switch;
-use crate::planted::chase::{arguments, watch};
-use crate::planted::patch::Run;
-use crate::planted::scratch::Scratch;
+use crate::injected_bugs::detector::{arguments, watch};
+use crate::injected_bugs::patch::Simulator;
+use crate::injected_bugs::scratch::Scratch;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 /// Seeds of the ring for each of whole nodes: they are so much shorter.
-const RING_SEEDS: u64 = 50;
+const RAFT_SEEDS: u64 = 50;
 /// A seed that takes longer hangs.
-const SEED_WITHIN: Duration = Duration::from_secs(60);
+const SEED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The simulators with all mutants in them.
 #[derive(Debug)]
-pub struct Hunters {
+pub struct Simulators {
     nodes: PathBuf,
-    ring: PathBuf,
+    raft: PathBuf,
     seeds: u64,
     steps: u64,
 }
 
-impl Hunters {
+impl Simulators {
     /// Builds them from the copy as the tests have left it. Each mutant gets so many seeds of whole nodes.
     ///
     /// # Errors
     /// What the compiler says.
-    pub fn build(scratch: &Scratch, seeds: u64, steps: u64) -> Result<Hunters, String> {
-        let nodes = scratch.build(Run::Sim, "mutants")?;
-        Ok(Hunters { nodes, ring: scratch.build(Run::Ring, "mutants")?, seeds, steps })
+    pub fn build(scratch: &Scratch, seeds: u64, steps: u64) -> Result<Simulators, String> {
+        let nodes = scratch.build(Simulator::Sim, "mutants")?;
+        Ok(Simulators { nodes, raft: scratch.build(Simulator::Raft, "mutants")?, seeds, steps })
     }
 
     /// What becomes of a mutant that the tests have passed.
@@ -43,14 +43,14 @@ impl Hunters {
         if !matches!(verdict, Verdict::NotReached | Verdict::Survived(_)) {
             return Ok(verdict);
         }
-        let is_of_ring = site.file.starts_with("replication");
-        let ring = is_of_ring.then_some((Run::Ring, &self.ring, self.seeds * RING_SEEDS));
-        for (run, hunter, last) in ring.into_iter().chain([(Run::Sim, &self.nodes, self.seeds)]) {
+        let is_raft = site.file.starts_with("replication");
+        let raft = is_raft.then_some((Simulator::Raft, &self.raft, self.seeds * RAFT_SEEDS));
+        for (run, simulator, last) in raft.into_iter().chain([(Simulator::Sim, &self.nodes, self.seeds)]) {
             let mut command = Command::new("sh");
             command.args(["-c", &format!("ulimit -c 0 && ulimit -v {MEMORY_KIB} && exec \"$@\""), "hunter"]);
-            command.arg(hunter).args(arguments(run, (1, last), self.steps));
+            command.arg(simulator).args(arguments(run, (1, last), self.steps));
             command.env(switch::ON, number.to_string());
-            if let Some((seed, found)) = watch(command, run, (1, last), SEED_WITHIN, &|_| {})? {
+            if let Some((seed, found)) = watch(command, run, (1, last), SEED_TIMEOUT, &|_| {})? {
                 let (run, scenario, invariant) = (run.name(), found.scenario, found.invariant);
                 return Ok(Verdict::Killed(format!("{run} seed {seed}, {scenario}: {invariant}")));
             }

@@ -6,8 +6,8 @@
 //! - [`hunt`] runs seeds, in the build that has the fault; [`chase`] is the same seen from outside.
 //! - [`table`] shows what came of it.
 
-pub mod chase;
-pub mod hunt;
+pub mod detector;
 pub mod patch;
 pub mod scratch;
+pub mod search;
 pub mod table;

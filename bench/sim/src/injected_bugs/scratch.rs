@@ -1,7 +1,7 @@
 //! The copy of the sources that faults are put into, and what is built from it. One copy and one folder of builds serve
 //! all faults: a file is written only when it changes, so that only changed crates are built again.
 
-use super::patch::{Planted, Run};
+use super::patch::{InjectedBug, Simulator};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl Scratch {
             let path = scratch.tree().join(gone);
             fs::remove_file(&path).map_err(|error| failed(&path, &error))?;
         }
-        scratch.plant(&[])?;
+        scratch.inject(&[])?;
         scratch.take_artifacts()?;
         Ok(scratch)
     }
@@ -101,10 +101,10 @@ impl Scratch {
     ///
     /// # Errors
     /// A fault does not fit, or not beside the others.
-    fn changed(&self, faults: &[&Planted]) -> Result<BTreeMap<PathBuf, String>, String> {
+    fn changed(&self, bugs: &[&InjectedBug]) -> Result<BTreeMap<PathBuf, String>, String> {
         let mut changed: BTreeMap<PathBuf, String> = BTreeMap::new();
-        for fault in faults {
-            let more = fault.apply(|path| match changed.get(path) {
+        for bug in bugs {
+            let more = bug.apply(|path| match changed.get(path) {
                 Some(text) => Some(text.clone()),
                 None => self.text(path).map(str::to_string),
             })?;
@@ -115,29 +115,29 @@ impl Scratch {
 
     /// Sorts faults that fit into groups that fit together, for a check of many at once.
     /// Beside them, why others do not fit.
-    pub fn groups<'f>(&self, faults: &'f [Planted]) -> (Vec<Vec<&'f Planted>>, Vec<String>) {
-        let (mut groups, mut unfit): (Vec<Vec<&Planted>>, _) = (Vec::new(), Vec::new());
-        for fault in faults {
-            if let Err(error) = self.changed(&[fault]) {
-                unfit.push(error);
+    pub fn groups<'f>(&self, bugs: &'f [InjectedBug]) -> (Vec<Vec<&'f InjectedBug>>, Vec<String>) {
+        let (mut groups, mut not_applicable): (Vec<Vec<&InjectedBug>>, _) = (Vec::new(), Vec::new());
+        for bug in bugs {
+            if let Err(error) = self.changed(&[bug]) {
+                not_applicable.push(error);
                 continue;
             }
             let fits =
-                |group: &&mut Vec<&Planted>| self.changed(&[group.as_slice(), &[fault]].concat()).is_ok();
+                |group: &&mut Vec<&InjectedBug>| self.changed(&[group.as_slice(), &[bug]].concat()).is_ok();
             match groups.iter_mut().find(fits) {
-                Some(group) => group.push(fault),
-                None => groups.push(vec![fault]),
+                Some(group) => group.push(bug),
+                None => groups.push(vec![bug]),
             }
         }
-        (groups, unfit)
+        (groups, not_applicable)
     }
 
     /// Makes the copy what the sources are, with these faults in it.
     ///
     /// # Errors
     /// A fault does not fit, or the disk.
-    pub fn plant(&self, faults: &[&Planted]) -> Result<(), String> {
-        self.write(&self.changed(faults)?)
+    pub fn inject(&self, bugs: &[&InjectedBug]) -> Result<(), String> {
+        self.write(&self.changed(bugs)?)
     }
 
     /// Makes the copy what the sources are, but for these files.
@@ -157,16 +157,16 @@ impl Scratch {
     /// # Errors
     /// What the compiler says, warnings too.
     pub fn check(&self) -> Result<(), String> {
-        let said = self.cargo("check", Run::Sim)?;
-        let said = String::from_utf8_lossy(&said.stderr);
-        if said.contains("warning:") { Err(complaints(&said)) } else { Ok(()) }
+        let output = self.cargo("check", Simulator::Sim)?;
+        let output = String::from_utf8_lossy(&output.stderr);
+        if output.contains("warning:") { Err(complaints(&output)) } else { Ok(()) }
     }
 
     /// Builds the copy's own hunter and keeps it under a name.
     ///
     /// # Errors
     /// What the compiler says, or the disk.
-    pub fn build(&self, run: Run, name: &str) -> Result<PathBuf, String> {
+    pub fn build(&self, run: Simulator, name: &str) -> Result<PathBuf, String> {
         self.cargo("build", run)?;
         let built = self.target().join(RELEASE).join(run.binary());
         let kept = self.folder.join(format!("{name}-{}", run.name()));
@@ -189,7 +189,7 @@ impl Scratch {
         command
     }
 
-    fn cargo(&self, what: &str, run: Run) -> Result<Output, String> {
+    fn cargo(&self, what: &str, run: Simulator) -> Result<Output, String> {
         let mut command = self.command(what);
         command.args(run.target());
         let output = command.output().map_err(|error| format!("cargo cannot be started: {error}"))?;

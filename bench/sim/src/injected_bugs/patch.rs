@@ -5,22 +5,22 @@ use std::path::{Path, PathBuf};
 
 /// Which simulator finds a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Run {
+pub enum Simulator {
     /// Whole nodes: `flumen-sim`.
     Sim,
     /// Three of them: `flumen-sim --cluster`.
     Cluster,
     /// The Raft driver's own ring of replicas: its example `ring`.
-    Ring,
+    Raft,
 }
 
-impl Run {
+impl Simulator {
     /// Its name in a patch's head.
     pub fn name(self) -> &'static str {
         match self {
-            Run::Sim => "sim",
-            Run::Cluster => "cluster",
-            Run::Ring => "ring",
+            Simulator::Sim => "sim",
+            Simulator::Cluster => "cluster",
+            Simulator::Raft => "ring",
         }
     }
 
@@ -28,28 +28,28 @@ impl Run {
     /// has other features, and takes other artifacts.
     pub fn target(self) -> [&'static str; 3] {
         match self {
-            Run::Sim | Run::Cluster => ["--workspace", "--bin", "flumen-planted"],
-            Run::Ring => ["--workspace", "--example", "ring"],
+            Simulator::Sim | Simulator::Cluster => ["--workspace", "--bin", "flumen-planted"],
+            Simulator::Raft => ["--workspace", "--example", "ring"],
         }
     }
 
     /// Where the build leaves the binary, below the folder of its profile.
     pub fn binary(self) -> &'static str {
         match self {
-            Run::Sim | Run::Cluster => "flumen-planted",
-            Run::Ring => "examples/ring",
+            Simulator::Sim | Simulator::Cluster => "flumen-planted",
+            Simulator::Raft => "examples/ring",
         }
     }
 
     /// The one of that name.
-    pub fn named(name: &str) -> Option<Run> {
-        [Run::Sim, Run::Cluster, Run::Ring].into_iter().find(|run| run.name() == name)
+    pub fn named(name: &str) -> Option<Simulator> {
+        [Simulator::Sim, Simulator::Cluster, Simulator::Raft].into_iter().find(|run| run.name() == name)
     }
 }
 
 /// A planted fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planted {
+pub struct InjectedBug {
     /// The file's name without its ending.
     pub name: String,
     /// The mistake, in a sentence.
@@ -57,7 +57,7 @@ pub struct Planted {
     /// The promises of which one should be found broken, by name.
     pub invariants: Vec<String>,
     /// Who finds it.
-    pub run: Run,
+    pub run: Simulator,
     /// The scenarios that its seeds take in turn (for the ring: its mode); none lets each seed draw its own.
     pub scenarios: Vec<String>,
     /// It takes so many seeds that a short run leaves it out.
@@ -65,12 +65,12 @@ pub struct Planted {
     diff: String,
 }
 
-impl Planted {
+impl InjectedBug {
     /// Reads a patch file.
     ///
     /// # Errors
     /// What is missing in its head.
-    pub fn parse(name: &str, text: &str) -> Result<Planted, String> {
+    pub fn parse(name: &str, text: &str) -> Result<InjectedBug, String> {
         let head = |key: &str| {
             let lines = text.lines().take_while(|line| line.starts_with('#'));
             let mut values = lines.filter_map(|line| line.trim_start_matches('#').trim().strip_prefix(key));
@@ -81,11 +81,11 @@ impl Planted {
             value.split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_string).collect()
         };
         let run = needed("run:")?;
-        Ok(Planted {
+        Ok(InjectedBug {
             name: name.to_string(),
             mistake: needed("mistake:")?,
             invariants: words(needed("promise:")?),
-            run: Run::named(&run)
+            run: Simulator::named(&run)
                 .ok_or_else(|| format!("{name}: `run:` is sim, cluster or ring, not {run:?}"))?,
             scenarios: head("scenario:").map(words).unwrap_or_default(),
             rare: head("rare:").is_some(),
@@ -141,14 +141,14 @@ impl Planted {
 ///
 /// # Errors
 /// A file that cannot be read, or is no planted fault.
-pub fn all(folder: &Path) -> Result<Vec<Planted>, String> {
+pub fn all(folder: &Path) -> Result<Vec<InjectedBug>, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         if path.extension().is_some_and(|ending| ending == "patch") {
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            found.push(Planted::parse(&name, &std::fs::read_to_string(&path).map_err(failed)?)?);
+            found.push(InjectedBug::parse(&name, &std::fs::read_to_string(&path).map_err(failed)?)?);
         }
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
@@ -159,7 +159,7 @@ pub fn all(folder: &Path) -> Result<Vec<Planted>, String> {
 mod tests {
     use super::*;
 
-    const FAULT: &str = "\
+    const PATCH: &str = "\
 # mistake: it counts one too many
 # promise: Order, NoPanic
 # run: sim
@@ -180,24 +180,24 @@ mod tests {
 
     #[test]
     fn a_fault_says_what_it_is_and_changes_the_files_that_it_names() {
-        let fault = Planted::parse("01-count", FAULT).expect("it is one");
-        assert_eq!((fault.run, fault.invariants.len(), fault.rare), (Run::Sim, 2, false));
-        assert_eq!(fault.scenarios, ["power", "torn"]);
+        let bug = InjectedBug::parse("01-count", PATCH).expect("it is one");
+        assert_eq!((bug.run, bug.invariants.len(), bug.rare), (Simulator::Sim, 2, false));
+        assert_eq!(bug.scenarios, ["power", "torn"]);
         let read = |path: &Path| match path.to_str() {
             Some("one.rs") => Some("before\nfirst\n- a\nthird\n".to_string()),
             _ => Some("x\n".to_string()),
         };
-        let changed = fault.apply(read).expect("it fits, one line further down");
+        let changed = bug.apply(read).expect("it fits, one line further down");
         assert_eq!(changed[Path::new("one.rs")], "before\nfirst\n++ b\nthird\n");
         assert_eq!(changed[Path::new("two.rs")], "y\n");
     }
 
     #[test]
     fn a_fault_that_does_not_fit_any_more_is_refused() {
-        let fault = Planted::parse("01-count", FAULT).expect("it is one");
-        assert!(fault.apply(|_| Some("something else\n".into())).is_err());
-        assert!(fault.apply(|_| None).is_err());
-        assert!(Planted::parse("bad", "# mistake: x\n# promise: y\n# run: z\n").is_err());
-        assert!(Planted::parse("bad", "# mistake: x\n# run: sim\n").is_err());
+        let bug = InjectedBug::parse("01-count", PATCH).expect("it is one");
+        assert!(bug.apply(|_| Some("something else\n".into())).is_err());
+        assert!(bug.apply(|_| None).is_err());
+        assert!(InjectedBug::parse("bad", "# mistake: x\n# promise: y\n# run: z\n").is_err());
+        assert!(InjectedBug::parse("bad", "# mistake: x\n# run: sim\n").is_err());
     }
 }
