@@ -1,7 +1,7 @@
 //! One fetch over several shards: each reads its own partitions, and they wait until all together have enough. Who sees
 //! that hurries the others.
 
-use crate::parcel::malformed;
+use crate::codec::malformed;
 use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
 use crate::router::Router;
 use flumen_io::IoBackend;

@@ -32,8 +32,8 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
 pub fn node_request(data: &[u8]) {
     let read = |bytes: &[u8]| AnyRequest::decode(Bytes::copy_from_slice(bytes));
     let Ok((id, Ok(request))) = read(data) else { return };
-    let Ok(parcel) = request.encode(id) else { return };
-    let bytes = parcel.concat();
+    let Ok(frame) = request.encode(id) else { return };
+    let bytes = frame.concat();
     let (_, again) = read(&bytes).expect("what was asked can be asked");
     let again = again.expect("and is taken").encode(id).expect("as it was");
     assert_eq!(again.concat(), bytes, "a request comes back the same");

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod channels;
+mod codec;
 mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
@@ -12,7 +13,6 @@ mod hearsay;
 mod isr;
 mod leaders;
 mod nodes;
-mod parcel;
 mod queue;
 mod reassignment;
 mod reassignment_manager;

@@ -2,7 +2,7 @@
 //! and its answer share one connection: when that breaks, whoever waits hears so at once. Nothing is asked twice that is not
 //! the same when it is done twice.
 
-use crate::parcel::malformed;
+use crate::codec::malformed;
 use crate::request::{AnyRequest, AnyResponse, MetadataVersion, Request};
 use crate::router::{CONTROLLER, Router, closing};
 use bytes::Bytes;
@@ -57,7 +57,7 @@ impl Nodes {
     fn call(&self, at: Place, request: AnyRequest) -> Taker<Heard> {
         let (giver, taker) = oneshot();
         let id = self.waiting.borrow_mut().insert(Waiting { at, kind: request.kind(), giver });
-        let sent = request.encode(id as u64).and_then(|parcel| (self.send)(at, parcel));
+        let sent = request.encode(id as u64).and_then(|frame| (self.send)(at, frame));
         if let Err(error) = sent {
             let waiting = self.waiting.borrow_mut().remove(id);
             waiting.giver.give(Heard::Lost { error, has_left: false });
@@ -240,10 +240,10 @@ impl<B: IoBackend> Router<B> {
     pub fn serve_remote(
         &self,
         shard: ShardId,
-        parcel: Bytes,
+        frame: Bytes,
         response: impl FnOnce(Vec<Bytes>) + 'static,
     ) -> Result<()> {
-        let (id, request) = AnyRequest::decode(parcel)?;
+        let (id, request) = AnyRequest::decode(frame)?;
         let response = move |done| response(AnyResponse::encode(done, id));
         match request.and_then(|request| Ok((self.service(shard)?, request))) {
             Ok((service, request)) => request.serve_in_background(service, response),
@@ -256,9 +256,9 @@ impl<B: IoBackend> Router<B> {
     ///
     /// # Errors
     /// It is no answer to anything that was asked there.
-    pub fn receive_response(&self, at: (NodeId, ShardId), parcel: Bytes) -> Result<()> {
+    pub fn receive_response(&self, at: (NodeId, ShardId), frame: Bytes) -> Result<()> {
         let nodes = self.nodes.get().ok_or_else(malformed)?;
-        let (id, response) = AnyResponse::decode(parcel, self.backend().now(), |id| {
+        let (id, response) = AnyResponse::decode(frame, self.backend().now(), |id| {
             let waiting = nodes.waiting.borrow();
             waiting.get(usize::try_from(id).ok()?).filter(|one| one.at == at).map(|one| one.kind)
         })?;

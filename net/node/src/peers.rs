@@ -53,7 +53,7 @@ impl<B: IoBackend> PeerSide<B> {
         let links = Links::new(backend.clone(), self.roster.clone(), ear);
         *self.own.borrow_mut() = Some(links.clone());
         let me = self.roster.me().node.unwrap_or_default();
-        router.connect_nodes(me, move |(node, shard), parcel| links.ask(node, shard, parcel));
+        router.connect_nodes(me, move |(node, shard), frame| links.ask(node, shard, frame));
     }
 
     /// Connects a shard of this core with those of other nodes.
@@ -183,10 +183,10 @@ impl<B: IoBackend> Audience for Ear<B> {
         self.shard.upgrade().iter().for_each(|shard| shard.node_ended(node));
     }
 
-    fn asked(&self, parcel: Bytes, asker: Asker) -> Result<()> {
+    fn asked(&self, frame: Bytes, asker: Asker) -> Result<()> {
         match (self.shard.upgrade(), self.router.upgrade()) {
             (Some(shard), Some(router)) => {
-                router.serve_remote(shard.id(), parcel, move |answer| asker.answer(answer))
+                router.serve_remote(shard.id(), frame, move |answer| asker.answer(answer))
             }
             _ => Err(Error::new(Code::Closed, "the node is closing")),
         }
@@ -207,8 +207,8 @@ impl<B: IoBackend> Audience for Answers<B> {
         self.router.upgrade().iter().for_each(|router| router.lose_node((node, shard), has_left));
     }
 
-    fn answered(&self, node: NodeId, shard: ShardId, parcel: Bytes) -> Result<()> {
-        self.router.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), parcel))
+    fn answered(&self, node: NodeId, shard: ShardId, frame: Bytes) -> Result<()> {
+        self.router.upgrade().map_or(Ok(()), |router| router.receive_response((node, shard), frame))
     }
 }
 

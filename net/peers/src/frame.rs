@@ -26,7 +26,7 @@ const MESSAGES: u16 = 1;
 /// Nothing but a sign of life.
 const SIGN: u16 = 2;
 /// A request of the caller, or an answer to him.
-const PARCEL: u16 = 3;
+const RPC: u16 = 3;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
@@ -102,9 +102,9 @@ pub(crate) fn sign() -> Bytes {
 }
 
 /// A frame of one parcel, whose bytes are its sender's business.
-pub(crate) fn parcel(mut slices: Vec<Bytes>) -> Vec<Bytes> {
+pub(crate) fn rpc_frame(mut slices: Vec<Bytes>) -> Vec<Bytes> {
     slices.retain(|slice| !slice.is_empty());
-    slices.insert(0, header_of(PARCEL, &slices));
+    slices.insert(0, header_of(RPC, &slices));
     slices
 }
 
@@ -162,8 +162,8 @@ pub(crate) fn next(received: &mut BytesMut) -> Result<Next> {
 
 impl Received {
     /// The parcel, if it is one.
-    pub(crate) fn into_parcel(self) -> std::result::Result<Bytes, Received> {
-        if self.header.kind.get() == PARCEL { Ok(self.body) } else { Err(self) }
+    pub(crate) fn into_rpc(self) -> std::result::Result<Bytes, Received> {
+        if self.header.kind.get() == RPC { Ok(self.body) } else { Err(self) }
     }
 
     /// Gives each message with its group to `hear`, up to the first that is not sound.

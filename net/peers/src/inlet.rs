@@ -59,8 +59,8 @@ impl Asker {
     }
 
     /// Sends the answer, unless he is gone.
-    pub fn answer(self, parcel: Vec<Bytes>) {
-        self.service.send(frame::parcel(parcel));
+    pub fn answer(self, rpc_frame: Vec<Bytes>) {
+        self.service.send(frame::rpc_frame(rpc_frame));
     }
 }
 
@@ -122,10 +122,10 @@ pub(crate) fn open<B: IoBackend>(links: &Rc<Links<B>>, handoff: Handoff<B::Parts
             if of.is_closed() {
                 return Err(closed("this node ends"));
             }
-            match frame.into_parcel() {
-                Ok(parcel) => {
-                    let asker = Asker::new(&service, &parcel);
-                    of.audience.asked(parcel, asker)
+            match frame.into_rpc() {
+                Ok(rpc_frame) => {
+                    let asker = Asker::new(&service, &rpc_frame);
+                    of.audience.asked(rpc_frame, asker)
                 }
                 Err(frame) => frame.read(|raft_group, message| of.audience.hear(raft_group, message)),
             }

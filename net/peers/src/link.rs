@@ -75,12 +75,12 @@ impl Link {
     }
 
     /// Queues a request, or says why it cannot leave soon.
-    pub(crate) fn ask(&self, parcel: Vec<Bytes>) -> Result<()> {
+    pub(crate) fn ask(&self, rpc_frame: Vec<Bytes>) -> Result<()> {
         if self.rests.get() {
             let message = format!("node {} cannot be reached: try again after a moment", self.node);
             return Err(Error::new(Code::NotReady, message));
         }
-        if !self.outgoing.borrow_mut().push_parcel(parcel) {
+        if !self.outgoing.borrow_mut().push_request(rpc_frame) {
             let message = format!("too much waits for node {} already: try again after a moment", self.node);
             return Err(Error::new(Code::Busy, message));
         }
@@ -222,10 +222,10 @@ impl Link {
 
     /// Takes in what the other end says: signs of life, and answers.
     fn hear<B: IoBackend>(&self, links: &Links<B>, frame: Received) -> Result<()> {
-        match frame.into_parcel() {
-            Ok(parcel) => {
+        match frame.into_rpc() {
+            Ok(rpc_frame) => {
                 self.unanswered.set(self.unanswered.get().saturating_sub(1));
-                links.audience.answered(self.node, self.shard, parcel)
+                links.audience.answered(self.node, self.shard, rpc_frame)
             }
             Err(frame) => frame.read(|_, _| ()),
         }

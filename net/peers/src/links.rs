@@ -40,7 +40,7 @@ pub trait Audience {
     ///
     /// # Errors
     /// It cannot be read, nor answered: the connection ends.
-    fn asked(&self, _parcel: Bytes, _asker: Asker) -> Result<()> {
+    fn asked(&self, _rpc_frame: Bytes, _asker: Asker) -> Result<()> {
         Err(refused("nobody takes requests here"))
     }
 
@@ -48,7 +48,7 @@ pub trait Audience {
     ///
     /// # Errors
     /// As [`Audience::asked`].
-    fn answered(&self, _node: NodeId, _shard: ShardId, _parcel: Bytes) -> Result<()> {
+    fn answered(&self, _node: NodeId, _shard: ShardId, _rpc_frame: Bytes) -> Result<()> {
         Err(refused("nobody has asked for anything here"))
     }
 }
@@ -107,12 +107,12 @@ impl<B: IoBackend> Links<B> {
     ///
     /// # Errors
     /// It does not leave: the node cannot be reached now, or too much waits for it.
-    pub fn ask(self: &Rc<Self>, node: NodeId, shard: ShardId, parcel: Vec<Bytes>) -> Result<()> {
+    pub fn ask(self: &Rc<Self>, node: NodeId, shard: ShardId, rpc_frame: Vec<Bytes>) -> Result<()> {
         if self.is_closed() {
             return Err(closed("this node ends"));
         }
         let mut links = self.links.borrow_mut();
-        links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).ask(parcel)
+        links.entry((node, shard)).or_insert_with(|| Link::open(self, node, shard)).ask(rpc_frame)
     }
 
     /// Remembers a piece of a log that is lost, and tells of it soon. Others are not missed.

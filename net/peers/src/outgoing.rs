@@ -26,10 +26,10 @@ pub(crate) struct Outgoing {
     log: Queue,
     log_bytes: usize,
     /// Requests, each a frame of its own.
-    parcels: VecDeque<Vec<Bytes>>,
-    parcels_bytes: usize,
+    requests: VecDeque<Vec<Bytes>>,
+    requests_bytes: usize,
     /// What left last were requests.
-    had_parcels: bool,
+    sent_requests_last: bool,
     /// A vector to use again.
     spare: Vec<Bytes>,
 }
@@ -51,34 +51,34 @@ impl Outgoing {
     }
 
     /// Queues a request, unless there is no room.
-    pub(crate) fn push_parcel(&mut self, parcel: Vec<Bytes>) -> bool {
-        let frame = frame::parcel(parcel);
+    pub(crate) fn push_request(&mut self, rpc_frame: Vec<Bytes>) -> bool {
+        let frame = frame::rpc_frame(rpc_frame);
         let bytes = bytes_in(&frame);
-        if !self.parcels.is_empty() && self.parcels_bytes + bytes > PEER_QUEUE_BYTES_MAX {
+        if !self.requests.is_empty() && self.requests_bytes + bytes > PEER_QUEUE_BYTES_MAX {
             return false;
         }
-        self.parcels_bytes += bytes;
-        self.parcels.push_back(frame);
+        self.requests_bytes += bytes;
+        self.requests.push_back(frame);
         true
     }
 
-    fn take_parcels(&mut self) -> Vec<Bytes> {
+    fn take_requests(&mut self) -> Vec<Bytes> {
         let (mut slices, mut bytes) = (Vec::new(), 0);
-        while let Some(frame) = self.parcels.pop_front_if(|_| bytes < PEER_FRAME_BYTES) {
+        while let Some(frame) = self.requests.pop_front_if(|_| bytes < PEER_FRAME_BYTES) {
             bytes += bytes_in(&frame);
             slices.extend(frame);
         }
-        self.parcels_bytes -= bytes;
+        self.requests_bytes -= bytes;
         slices
     }
 
     /// Everything that may leave together; none when nothing waits. Messages share one frame.
     pub(crate) fn take(&mut self) -> Option<Vec<Bytes>> {
         let has_messages = !(self.signs.is_empty() && self.log.is_empty());
-        let is_turn_of_messages = has_messages && self.had_parcels;
-        self.had_parcels = !self.parcels.is_empty() && !is_turn_of_messages;
-        if self.had_parcels {
-            return Some(self.take_parcels());
+        let is_turn_of_messages = has_messages && self.sent_requests_last;
+        self.sent_requests_last = !self.requests.is_empty() && !is_turn_of_messages;
+        if self.sent_requests_last {
+            return Some(self.take_requests());
         }
         if !has_messages {
             return None;
@@ -109,7 +109,7 @@ impl Outgoing {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.signs.is_empty() && self.log.is_empty() && self.parcels.is_empty()
+        self.signs.is_empty() && self.log.is_empty() && self.requests.is_empty()
     }
 }
 

@@ -91,17 +91,17 @@ impl Audience for Ears {
         self.ended.borrow_mut().push(node);
     }
 
-    fn asked(&self, parcel: Bytes, asker: Asker) -> Result<()> {
-        self.asked.borrow_mut().push(parcel.clone());
+    fn asked(&self, rpc_frame: Bytes, asker: Asker) -> Result<()> {
+        self.asked.borrow_mut().push(rpc_frame.clone());
         match self.keeps_askers.get() {
             true => self.askers.borrow_mut().push(asker),
-            false => asker.answer(vec![parcel]),
+            false => asker.answer(vec![rpc_frame]),
         }
         Ok(())
     }
 
-    fn answered(&self, _: NodeId, _: ShardId, parcel: Bytes) -> Result<()> {
-        self.answered.borrow_mut().push(parcel);
+    fn answered(&self, _: NodeId, _: ShardId, rpc_frame: Bytes) -> Result<()> {
+        self.answered.borrow_mut().push(rpc_frame);
         Ok(())
     }
 }
@@ -155,8 +155,8 @@ impl<B: IoBackend> Node<B> {
         self.links.send(to.id, SHARD, RAFT_GROUP, messages);
     }
 
-    fn ask(&self, to: &Node<B>, parcel: impl Into<Bytes>) -> Result<()> {
-        self.links.ask(to.id, SHARD, vec![parcel.into()])
+    fn ask(&self, to: &Node<B>, rpc_frame: impl Into<Bytes>) -> Result<()> {
+        self.links.ask(to.id, SHARD, vec![rpc_frame.into()])
     }
 
     fn as_member(&self) -> (NodeId, Member) {

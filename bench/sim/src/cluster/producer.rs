@@ -54,7 +54,7 @@ pub(super) struct Producer {
     number: u32,
     identity: Option<(ProducerId, i16)>,
     next_sequence: i32,
-    open: VecDeque<Parcel>,
+    open: VecDeque<PendingBatch>,
     /// How long it waits after a refusal, at most.
     back_off_ms: u64,
     chance: Chance,
@@ -62,7 +62,7 @@ pub(super) struct Producer {
 }
 
 /// A batch whose fate is not known.
-struct Parcel {
+struct PendingBatch {
     ids: Vec<RecordId>,
     batch: Bytes,
     sequence: i32,
@@ -133,14 +133,14 @@ impl Producer {
     async fn round(&mut self) -> Turn {
         let depth = self.chance.between(1, IN_FLIGHT_MAX) as usize;
         while self.open.len() < depth && !self.scene.is_over() {
-            let parcel = self.pack();
-            self.open.push_back(parcel);
+            let pending = self.pack();
+            self.open.push_back(pending);
         }
         let sent = depth.min(self.open.len());
         let requests: Vec<_> =
-            self.open.iter().take(sent).map(|parcel| produce_request(self.part, parcel)).collect();
-        self.open.iter_mut().take(sent).for_each(|parcel| parcel.tries += 1);
-        let names: Vec<i32> = self.open.iter().take(sent).map(|parcel| parcel.sequence).collect();
+            self.open.iter().take(sent).map(|pending| produce_request(self.part, pending)).collect();
+        self.open.iter_mut().take(sent).for_each(|pending| pending.tries += 1);
+        let names: Vec<i32> = self.open.iter().take(sent).map(|pending| pending.sequence).collect();
         let responses: Vec<Option<ProduceResponse>> = self.guide.pipeline(Api::Produce, &requests).await;
         let mut turn = Turn::Good;
         for (sequence, response) in names.into_iter().zip(responses) {
@@ -165,20 +165,20 @@ impl Producer {
     }
 
     fn settle(&mut self, sequence: i32, base: Option<u64>) {
-        let Some(place) = self.open.iter().position(|parcel| parcel.sequence == sequence) else { return };
-        let Some(parcel) = self.open.remove(place) else { return };
+        let Some(place) = self.open.iter().position(|pending| pending.sequence == sequence) else { return };
+        let Some(pending) = self.open.remove(place) else { return };
         let (now, producer) = (self.scene.backend.now().0, self.identity.map_or(0, |(id, _)| id.0));
-        self.scene.book.stats.borrow_mut().most("milliseconds to an ack", (now - parcel.since) / 1_000_000);
+        self.scene.book.stats.borrow_mut().most("milliseconds to an ack", (now - pending.since) / 1_000_000);
         self.progress.acked_at.set(now);
         self.scene.acked(&Acked {
             part: self.part,
-            ids: parcel.ids,
+            ids: pending.ids,
             base,
             sequence: (producer, sequence),
             node: self.guide.node(),
-            since: parcel.since,
-            is_first: parcel.tries == 1,
-            is_first_write: parcel.tries - parcel.not_written == 1,
+            since: pending.since,
+            is_first: pending.tries == 1,
+            is_first_write: pending.tries - pending.not_written == 1,
         });
     }
 
@@ -186,10 +186,10 @@ impl Producer {
         self.scene.count(&format!("batches refused: {code}"), 1);
         let node = self.guide.node() + 1;
         self.refused(&format!("node {node}: code {code} {why}"));
-        if let Some(parcel) = self.open.iter_mut().find(|parcel| parcel.sequence == sequence) {
-            parcel.not_written += u32::from(NOT_WRITTEN.contains(&code));
+        if let Some(pending) = self.open.iter_mut().find(|pending| pending.sequence == sequence) {
+            pending.not_written += u32::from(NOT_WRITTEN.contains(&code));
         }
-        let is_next = self.open.front().is_some_and(|parcel| parcel.sequence == sequence);
+        let is_next = self.open.front().is_some_and(|pending| pending.sequence == sequence);
         if code == Code::OutOfOrderSequence.kafka() && is_next {
             // Everything before it is acked: a node that does not know that has lost it, or will take batches twice.
             let what = format!(
@@ -205,7 +205,7 @@ impl Producer {
         why.clone_into(&mut self.progress.refusal.borrow_mut());
     }
 
-    fn pack(&mut self) -> Parcel {
+    fn pack(&mut self) -> PendingBatch {
         let (producer_id, producer_epoch) = self.identity.expect("it has one before it sends");
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
         let sequence = self.next_sequence;
@@ -226,7 +226,7 @@ impl Producer {
             ids.push(id);
         }
         self.next_sequence += count as i32;
-        Parcel { ids, batch: builder.finish(), sequence, tries: 0, not_written: 0, since: now }
+        PendingBatch { ids, batch: builder.finish(), sequence, tries: 0, not_written: 0, since: now }
     }
 
     async fn has_identity(&mut self) -> bool {
@@ -254,9 +254,9 @@ impl Producer {
     }
 }
 
-fn produce_request(part: u32, parcel: &Parcel) -> ProduceRequest {
+fn produce_request(part: u32, pending: &PendingBatch) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(part as i32);
-    let data = data.with_records(Some(parcel.batch.clone()));
+    let data = data.with_records(Some(pending.batch.clone()));
     let topic = TopicProduceData::default().with_name(site::topic()).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic])
 }

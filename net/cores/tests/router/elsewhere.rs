@@ -25,12 +25,12 @@ impl Elsewhere {
     fn connect(node: &Node) -> Rc<Elsewhere> {
         let there = Rc::new(Elsewhere::default());
         let far = there.clone();
-        node.router.connect_nodes(HERE.0, move |at, parcel| {
+        node.router.connect_nodes(HERE.0, move |at, frame| {
             assert_eq!(at, THERE);
             if far.is_gone.get() {
                 return Err(Error::new(Code::NotReady, "nobody is there"));
             }
-            let (id, request) = AnyRequest::decode(parcel.concat().into())?;
+            let (id, request) = AnyRequest::decode(frame.concat().into())?;
             far.asked.borrow_mut().push((id, request?));
             Ok(())
         });

@@ -4,7 +4,7 @@ use super::*;
 use crate::outgoing::Outgoing;
 use flumen_io::mem::{Chance, Faults, NetFaults};
 use flumen_model::Code;
-use flumen_model::node::limits::{PEER_PARCEL_BYTES_MAX, PEER_QUEUE_BYTES_MAX};
+use flumen_model::node::limits::{PEER_QUEUE_BYTES_MAX, PEER_RPC_BYTES_MAX};
 
 const MIB: usize = 1 << 20;
 
@@ -15,9 +15,9 @@ fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFa
     backend.world().set_faults(faults);
 }
 
-fn numbers(parcels: &RefCell<Vec<Bytes>>) -> Vec<u64> {
-    let number = |parcel: &Bytes| u64::from_le_bytes(parcel[..8].try_into().expect("a number"));
-    parcels.borrow().iter().map(number).collect()
+fn numbers(requests: &RefCell<Vec<Bytes>>) -> Vec<u64> {
+    let number = |rpc_frame: &Bytes| u64::from_le_bytes(rpc_frame[..8].try_into().expect("a number"));
+    requests.borrow().iter().map(number).collect()
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn requests_come_in_their_order_and_answers_of_any_size_go_back() {
         let nodes = cluster(&backend, 2).await;
         let [one, two] = &nodes[..] else { panic!("two") };
         for number in 0..300_u64 {
-            let padding = vec![0; if number == 150 { PEER_PARCEL_BYTES_MAX - 8 } else { 100 }];
+            let padding = vec![0; if number == 150 { PEER_RPC_BYTES_MAX - 8 } else { 100 }];
             while one.ask(two, [&number.to_le_bytes()[..], &padding].concat()).is_err() {
                 backend.sleep(Duration::from_millis(1)).await;
             }
@@ -121,7 +121,7 @@ fn whoever_asks_for_more_than_there_is_room_for_waits_and_is_refused_in_the_end(
 fn requests_and_records_take_turns() {
     let mut outgoing = Outgoing::default();
     for index in 1..=4 {
-        assert!(outgoing.push_parcel(vec![vec![1; MIB].into()]));
+        assert!(outgoing.push_request(vec![vec![1; MIB].into()]));
         assert!(outgoing.push(RAFT_GROUP, append(index, vec![2; MIB].into())).is_none());
     }
     let kinds: Vec<u8> = std::iter::from_fn(|| Some(outgoing.take()?[0][8])).collect();

@@ -57,12 +57,12 @@ struct PartitionState {
     name: Named,
     seat: Seat,
     next_sequence: i32,
-    open: VecDeque<Parcel>,
+    open: VecDeque<PendingBatch>,
 }
 
 /// A batch whose fate is not known.
 #[derive(Clone, Debug)]
-struct Parcel {
+struct PendingBatch {
     key: PartKey,
     ids: Vec<RecordId>,
     batch: Bytes,
@@ -155,20 +155,24 @@ impl KafkaProducerAtWork {
             return;
         }
         let keys = self.choose(fresh);
-        let requests: Vec<Vec<(Named, Parcel)>> = (0..depth)
-            .map(|turn| keys.iter().filter_map(|key| self.parcel(*key, turn, fresh)).collect())
+        let requests: Vec<Vec<(Named, PendingBatch)>> = (0..depth)
+            .map(|turn| keys.iter().filter_map(|key| self.pending(*key, turn, fresh)).collect())
             .take_while(|request: &Vec<_>| !request.is_empty())
             .collect();
-        let produce_requests: Vec<_> = requests.iter().map(|parcels| self.produce_request(parcels)).collect();
+        let produce_requests: Vec<_> =
+            requests.iter().map(|pending_batches| self.produce_request(pending_batches)).collect();
         if self.acks == 0 {
             self.rpc.send_without_response(Api::Produce, &produce_requests, REQUEST_TIMEOUT).await;
         } else {
             let responses = self.rpc.pipeline(Api::Produce, &produce_requests, REQUEST_TIMEOUT).await;
-            for (parcels, response) in requests.iter().zip(responses) {
+            for (pending_batches, response) in requests.iter().zip(responses) {
                 let response: Option<ProduceResponse> = response;
                 let parts = response.into_iter().flat_map(|response| response.responses);
                 let parts = parts.flat_map(|topic| topic.partition_responses);
-                parcels.iter().zip(parts).for_each(|((name, parcel), part)| self.settle(name, parcel, &part));
+                pending_batches
+                    .iter()
+                    .zip(parts)
+                    .for_each(|((name, pending), part)| self.settle(name, pending, &part));
             }
         }
         self.give_up();
@@ -203,7 +207,7 @@ impl KafkaProducerAtWork {
     }
 
     /// The batch of a partition that has its turn: one that is open, or else a new one.
-    fn parcel(&mut self, key: PartKey, turn: usize, fresh: bool) -> Option<(Named, Parcel)> {
+    fn pending(&mut self, key: PartKey, turn: usize, fresh: bool) -> Option<(Named, PendingBatch)> {
         let own = self.own.clone();
         let mut kept = own.lock();
         let (identity, identities) = (kept.identity, kept.identities);
@@ -214,11 +218,11 @@ impl KafkaProducerAtWork {
                 producer_epoch,
                 base_sequence: partition_state.next_sequence,
             });
-            let parcel = self.pack(partition_state, sequence, self.own.number + NUMBERS * identities);
-            partition_state.next_sequence += parcel.ids.len() as i32;
-            partition_state.open.push_back(parcel);
+            let pending = self.pack(partition_state, sequence, self.own.number + NUMBERS * identities);
+            partition_state.next_sequence += pending.ids.len() as i32;
+            partition_state.open.push_back(pending);
         }
-        partition_state.open.get(turn).map(|parcel| (partition_state.name.clone(), parcel.clone()))
+        partition_state.open.get(turn).map(|pending| (partition_state.name.clone(), pending.clone()))
     }
 
     fn pack(
@@ -226,7 +230,7 @@ impl KafkaProducerAtWork {
         partition_state: &PartitionState,
         sequence: Option<Sequence>,
         producer: u32,
-    ) -> Parcel {
+    ) -> PendingBatch {
         let codec = [Compression::None, Compression::None, Compression::Lz4][self.chance.below(3) as usize];
         let mut builder = BatchBuilder::new(1 << 20, codec).expect("the codecs are there");
         if let Some(sequence) = sequence {
@@ -256,23 +260,27 @@ impl KafkaProducerAtWork {
             builder.append(wall, None, Some(&value(id, len)), &[]).expect("small records fit");
             ids.push(id);
         }
-        Parcel { key: partition_state.seat.key, ids, batch: builder.finish(), since: now }
+        PendingBatch { key: partition_state.seat.key, ids, batch: builder.finish(), since: now }
     }
 
-    fn produce_request(&self, parcels: &[(Named, Parcel)]) -> ProduceRequest {
+    fn produce_request(&self, pending_batches: &[(Named, PendingBatch)]) -> ProduceRequest {
         let kept = self.own.lock();
         // Two lives of a name are two topics.
-        let topics = parcels.chunk_by(|one, next| one.1.key.topic == next.1.key.topic).map(|parcels| {
-            let parts = parcels.iter().map(|((_, number), parcel)| {
-                let part = PartitionProduceData::default().with_index(*number as i32);
-                part.with_records(Some(parcel.batch.clone()))
-            });
-            let topic = TopicProduceData::default().with_partition_data(parts.collect());
-            match self.rpc.dialect {
-                Dialect::Java => topic.with_topic_id(kept.partitions[&parcels[0].1.key].seat.topic.0),
-                Dialect::Librdkafka => topic.with_name(topic_name(&parcels[0].0.0)),
-            }
-        });
+        let topics = pending_batches.chunk_by(|one, next| one.1.key.topic == next.1.key.topic).map(
+            |pending_batches| {
+                let parts = pending_batches.iter().map(|((_, number), pending)| {
+                    let part = PartitionProduceData::default().with_index(*number as i32);
+                    part.with_records(Some(pending.batch.clone()))
+                });
+                let topic = TopicProduceData::default().with_partition_data(parts.collect());
+                match self.rpc.dialect {
+                    Dialect::Java => {
+                        topic.with_topic_id(kept.partitions[&pending_batches[0].1.key].seat.topic.0)
+                    }
+                    Dialect::Librdkafka => topic.with_name(topic_name(&pending_batches[0].0.0)),
+                }
+            },
+        );
         ProduceRequest::default()
             .with_acks(self.acks)
             .with_timeout_ms(30_000)
@@ -280,24 +288,25 @@ impl KafkaProducerAtWork {
     }
 
     /// Takes in what became of a batch.
-    fn settle(&mut self, (topic, number): &Named, parcel: &Parcel, part: &PartitionProduceResponse) {
+    fn settle(&mut self, (topic, number): &Named, pending: &PendingBatch, part: &PartitionProduceResponse) {
         const REPEATED: i16 = 46;
         assert_eq!(part.index, *number as i32, "answers stand in the order of the request");
         let own = self.own.clone();
         let mut kept = own.lock();
-        let Some(partition_state) = kept.partitions.get_mut(&parcel.key) else { return };
-        let is_next = partition_state.open.front().is_some_and(|open| open.ids == parcel.ids);
+        let Some(partition_state) = kept.partitions.get_mut(&pending.key) else { return };
+        let is_next = partition_state.open.front().is_some_and(|open| open.ids == pending.ids);
         let mut sim = self.shared.lock();
         let now = self.backend.now().0;
         match part.error_code {
             codes::NONE | REPEATED => {
-                partition_state.open.retain(|open| open.ids != parcel.ids);
+                partition_state.open.retain(|open| open.ids != pending.ids);
                 let base = (part.error_code == codes::NONE).then_some(part.base_offset as u64);
-                for (place, id) in (0..).zip(&parcel.ids) {
+                for (place, id) in (0..).zip(&pending.ids) {
                     sim.oracle.acked(*id, topic, *number, base.map(|base| base + place), now);
                 }
-                sim.stats.count("records acked through Kafka", parcel.ids.len() as u64);
-                sim.event_log.log(now, || format!("{:?} are acked at {topic} {number} {base:?}", parcel.ids));
+                sim.stats.count("records acked through Kafka", pending.ids.len() as u64);
+                sim.event_log
+                    .log(now, || format!("{:?} are acked at {topic} {number} {base:?}", pending.ids));
             }
             code => {
                 sim.stats.count(&format!("batches refused through Kafka: {code}"), 1);
@@ -305,10 +314,10 @@ impl KafkaProducerAtWork {
                     self.catalog.seats.clear();
                 }
                 sim.event_log
-                    .log(now, || format!("{:?} are refused at {topic} {number}: {code}", parcel.ids));
+                    .log(now, || format!("{:?} are refused at {topic} {number}: {code}", pending.ids));
                 if code == Code::OutOfOrderSequence.kafka() && is_next && self.own.is_idempotent {
                     let why = part.error_message.as_ref().map_or("", |message| message.as_str());
-                    sim.oracle.producer_forgotten(parcel.ids[0], why);
+                    sim.oracle.producer_forgotten(pending.ids[0], why);
                 }
             }
         }

@@ -16,7 +16,7 @@ pub const PEER_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Messages that wait for one link, of either sort: a few heartbeats of 10,000 groups.
 pub const PEER_QUEUE_MESSAGES_MAX: usize = 64 * 1024;
 /// The largest request of one node to another, or its answer: it fits into a frame.
-pub const PEER_PARCEL_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - 16;
+pub const PEER_RPC_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - 16;
 /// The most records that one fetch brings from another node, but for its first batch.
 pub const PEER_FETCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// What a request to another node takes beside its bytes, while it is being done: so even small ones are bounded.
@@ -55,6 +55,6 @@ const _: () = assert!(
     "whatever gathers in a frame is taken at the other end"
 );
 const _: () = assert!(
-    BATCH_BYTES_HARD_MAX + 1024 * 1024 < PEER_PARCEL_BYTES_MAX && PEER_FETCH_BYTES_MAX < BATCH_BYTES_HARD_MAX,
+    BATCH_BYTES_HARD_MAX + 1024 * 1024 < PEER_RPC_BYTES_MAX && PEER_FETCH_BYTES_MAX < BATCH_BYTES_HARD_MAX,
     "the largest batch can be asked for, and brought, with what describes it"
 );

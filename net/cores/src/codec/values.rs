@@ -1,7 +1,7 @@
 //! How each value travels: as a checked archive of itself, but what has a form of its own, and records, which are never
 //! copied into one.
 
-use super::{Opened, malformed};
+use super::{RpcFrame, malformed};
 use crate::NoteReader;
 use crate::isr::{OutOfSync, OutOfSyncReport};
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
@@ -35,36 +35,36 @@ use rkyv::from_bytes;
 use rkyv::rancor::Failure;
 
 /// A value that may cross nodes.
-pub(super) trait Travels: Sized {
+pub(super) trait Codec: Sized {
     /// Puts it behind `front`, and its records into `records`.
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8>;
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8>;
 
     /// What came.
-    fn unpack(from: &Opened) -> Result<Self>;
+    fn decode(from: &RpcFrame) -> Result<Self>;
 }
 
 /// The archive of a value behind `$front`.
 macro_rules! archive {
-    ($value:expr, $front:expr) => {
-        to_bytes_in::<_, Failure>($value, $front).expect("memory takes whatever it is given")
+    ($value:expr, $buffer:expr) => {
+        to_bytes_in::<_, Failure>($value, $buffer).expect("memory takes whatever it is given")
     };
 }
 
 /// The value of an archive.
 macro_rules! unarchive {
     ($type:ty, $from:expr) => {
-        from_bytes::<$type, Failure>(&$from.described).map_err(|_| malformed())
+        from_bytes::<$type, Failure>(&$from.description).map_err(|_| malformed())
     };
 }
 
 macro_rules! archived {
     ($($type:ty,)*) => { $(
-        impl Travels for $type {
-            fn pack(self, front: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-                archive!(&self, front)
+        impl Codec for $type {
+            fn encode(self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+                archive!(&self, buffer)
             }
 
-            fn unpack(from: &Opened) -> Result<Self> {
+            fn decode(from: &RpcFrame) -> Result<Self> {
                 unarchive!($type, from)
             }
         }
@@ -93,16 +93,16 @@ archived! {
 }
 
 /// So many bytes off the front of what came.
-fn take(records: &mut Bytes, bytes: u32) -> Result<Bytes> {
+fn split_off_front(records: &mut Bytes, bytes: u32) -> Result<Bytes> {
     let bytes = bytes as usize;
     if bytes <= records.len() { Ok(records.split_to(bytes)) } else { Err(malformed()) }
 }
 
 /// The partitions with the bytes of their batches, and the acks.
-type AppendFront = (Vec<(RaftGroupId, u32)>, u8);
+type AppendDescription = (Vec<(RaftGroupId, u32)>, u8);
 
-impl Travels for Append {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for Append {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         let acks = match self.acks {
             Acks::None => 0,
             Acks::Leader => 1,
@@ -113,14 +113,16 @@ impl Travels for Append {
             records.push(batch.freeze());
             (raft_group, bytes)
         });
-        let described: AppendFront = (batches.collect(), acks);
-        archive!(&described, front)
+        let description: AppendDescription = (batches.collect(), acks);
+        archive!(&description, buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<Append> {
-        let (batches, acks) = unarchive!(AppendFront, from)?;
+    fn decode(from: &RpcFrame) -> Result<Append> {
+        let (batches, acks) = unarchive!(AppendDescription, from)?;
         let mut records = from.records.clone();
-        let batch = |(raft_group, bytes)| Ok((raft_group, BytesMut::from(&take(&mut records, bytes)?[..])));
+        let batch = |(raft_group, bytes)| {
+            Ok((raft_group, BytesMut::from(&split_off_front(&mut records, bytes)?[..])))
+        };
         let batches = batches.into_iter().map(batch).collect::<Result<_>>()?;
         let acks = match acks {
             0 => Acks::None,
@@ -133,21 +135,21 @@ impl Travels for Append {
 }
 
 /// Base offset, append time and log start of each; nanoseconds from the place in the log to the ack.
-type DoneFront = (Vec<Result<(Offset, Option<UnixMillis>, Offset)>>, u64);
+type AppendsDoneDescription = (Vec<Result<(Offset, Option<UnixMillis>, Offset)>>, u64);
 
-impl Travels for AppendsDone {
-    fn pack(self, front: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for AppendsDone {
+    fn encode(self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
         let results = self.results.into_iter().map(|result| {
             result
                 .map(|Appended { base_offset, append_time, log_start }| (base_offset, append_time, log_start))
         });
         let took = self.durable.since(self.accepted).as_nanos() as u64;
-        let described: DoneFront = (results.collect(), took);
-        archive!(&described, front)
+        let description: AppendsDoneDescription = (results.collect(), took);
+        archive!(&description, buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<AppendsDone> {
-        let (results, took) = unarchive!(DoneFront, from)?;
+    fn decode(from: &RpcFrame) -> Result<AppendsDone> {
+        let (results, took) = unarchive!(AppendsDoneDescription, from)?;
         let results = results.into_iter().map(|result| {
             result.map(|(base_offset, append_time, log_start)| Appended {
                 base_offset,
@@ -160,25 +162,25 @@ impl Travels for AppendsDone {
     }
 }
 
-impl Travels for Fetch {
+impl Codec for Fetch {
     /// Asks for no more than an answer between nodes has room for.
-    fn pack(mut self, front: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+    fn encode(mut self, buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
         self.bytes_max = self.bytes_max.min(PEER_FETCH_BYTES_MAX);
         self.bytes_min = self.bytes_min.min(PEER_FETCH_BYTES_MAX);
         self.parts.iter_mut().for_each(|part| part.bytes_max = part.bytes_max.min(PEER_FETCH_BYTES_MAX));
-        archive!(&self, front)
+        archive!(&self, buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<Fetch> {
+    fn decode(from: &RpcFrame) -> Result<Fetch> {
         unarchive!(Fetch, from)
     }
 }
 
 /// High watermark, log start, whether there is more, and the bytes of its runs.
-type FetchedFront = Vec<Result<(Offset, Offset, bool, Vec<u32>)>>;
+type FetchedDescription = Vec<Result<(Offset, Offset, bool, Vec<u32>)>>;
 
-impl Travels for Vec<Result<FetchedPart>> {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for Vec<Result<FetchedPart>> {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         let parts = self.into_iter().map(|part| {
             part.map(|part| {
                 let runs = part.records.iter().map(|run| run.len() as u32).collect();
@@ -186,18 +188,20 @@ impl Travels for Vec<Result<FetchedPart>> {
                 (part.high_watermark, part.log_start, part.is_cut, runs)
             })
         });
-        let described: FetchedFront = parts.collect();
-        archive!(&described, front)
+        let description: FetchedDescription = parts.collect();
+        archive!(&description, buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<Vec<Result<FetchedPart>>> {
+    fn decode(from: &RpcFrame) -> Result<Vec<Result<FetchedPart>>> {
         let mut records = from.records.clone();
         let mut parts = Vec::new();
-        for part in unarchive!(FetchedFront, from)? {
+        for part in unarchive!(FetchedDescription, from)? {
             parts.push(match part {
                 Ok((high_watermark, log_start, is_cut, runs)) => {
-                    let records =
-                        runs.into_iter().map(|bytes| take(&mut records, bytes)).collect::<Result<_>>()?;
+                    let records = runs
+                        .into_iter()
+                        .map(|bytes| split_off_front(&mut records, bytes))
+                        .collect::<Result<_>>()?;
                     Ok(FetchedPart { high_watermark, log_start, records, is_cut })
                 }
                 Err(error) => Err(error),
@@ -207,28 +211,29 @@ impl Travels for Vec<Result<FetchedPart>> {
     }
 }
 
-impl Travels for Bytes {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for Bytes {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         records.push(self);
-        front
+        buffer
     }
 
-    fn unpack(from: &Opened) -> Result<Bytes> {
+    fn decode(from: &RpcFrame) -> Result<Bytes> {
         Ok(from.records.clone())
     }
 }
 
-impl Travels for Records {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for Records {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         let runs: Vec<u32> = self.runs.iter().map(|run| run.len() as u32).collect();
         records.extend(self.runs);
-        archive!(&(self.end, runs), front)
+        archive!(&(self.end, runs), buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<Records> {
+    fn decode(from: &RpcFrame) -> Result<Records> {
         let mut records = from.records.clone();
         let (end, runs) = unarchive!((Offset, Vec<u32>), from)?;
-        let runs = runs.into_iter().map(|bytes| take(&mut records, bytes)).collect::<Result<_>>()?;
+        let runs =
+            runs.into_iter().map(|bytes| split_off_front(&mut records, bytes)).collect::<Result<_>>()?;
         Ok(Records { runs, end })
     }
 }
@@ -237,50 +242,50 @@ impl Travels for Records {
 type AcquiredDescription = (RaftGroupId, Vec<Acquired>, Vec<u32>);
 
 impl AcquiredRecords {
-    fn front(self, records: &mut Vec<Bytes>) -> AcquiredDescription {
+    fn into_description(self, records: &mut Vec<Bytes>) -> AcquiredDescription {
         let runs = self.records.iter().map(|run| run.len() as u32).collect();
         records.extend(self.records);
         (self.raft_group, self.acquired, runs)
     }
 
     fn of((raft_group, acquired, runs): AcquiredDescription, records: &mut Bytes) -> Result<AcquiredRecords> {
-        let runs = runs.into_iter().map(|bytes| take(records, bytes)).collect::<Result<_>>()?;
+        let runs = runs.into_iter().map(|bytes| split_off_front(records, bytes)).collect::<Result<_>>()?;
         Ok(AcquiredRecords { raft_group, acquired, records: runs })
     }
 }
 
-impl Travels for AcquiredRecords {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
-        archive!(&self.front(records), front)
+impl Codec for AcquiredRecords {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+        archive!(&self.into_description(records), buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<AcquiredRecords> {
+    fn decode(from: &RpcFrame) -> Result<AcquiredRecords> {
         AcquiredRecords::of(unarchive!(AcquiredDescription, from)?, &mut from.records.clone())
     }
 }
 
-impl Travels for AcquireOutcome {
-    fn pack(self, front: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
+impl Codec for AcquireOutcome {
+    fn encode(self, buffer: Vec<u8>, records: &mut Vec<Bytes>) -> Vec<u8> {
         let acquired: Vec<AcquiredDescription> =
-            self.acquired.into_iter().map(|acquired| acquired.front(records)).collect();
-        archive!(&(acquired, self.refused), front)
+            self.acquired.into_iter().map(|acquired| acquired.into_description(records)).collect();
+        archive!(&(acquired, self.refused), buffer)
     }
 
-    fn unpack(from: &Opened) -> Result<AcquireOutcome> {
+    fn decode(from: &RpcFrame) -> Result<AcquireOutcome> {
         let mut records = from.records.clone();
         let (acquired, refused) = unarchive!((Vec<AcquiredDescription>, Vec<(RaftGroupId, Error)>), from)?;
-        let acquired = acquired.into_iter().map(|front| AcquiredRecords::of(front, &mut records));
+        let acquired = acquired.into_iter().map(|buffer| AcquiredRecords::of(buffer, &mut records));
         Ok(AcquireOutcome { acquired: acquired.collect::<Result<_>>()?, refused })
     }
 }
 
-impl Travels for ChangeMetadata {
-    fn pack(self, mut front: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
-        front.extend_from_slice(&self.0.encode());
-        front
+impl Codec for ChangeMetadata {
+    fn encode(self, mut buffer: Vec<u8>, _: &mut Vec<Bytes>) -> Vec<u8> {
+        buffer.extend_from_slice(&self.0.encode());
+        buffer
     }
 
-    fn unpack(from: &Opened) -> Result<ChangeMetadata> {
-        Command::decode(&from.described).map(|command| ChangeMetadata(Box::new(command)))
+    fn decode(from: &RpcFrame) -> Result<ChangeMetadata> {
+        Command::decode(&from.description).map(|command| ChangeMetadata(Box::new(command)))
     }
 }

@@ -13,31 +13,31 @@ const ID: u64 = 0x0102;
 /// A request and an answer of each kind, as the first release with clusters says them.
 const FIRST_RELEASE: &str = include_str!("first_release.txt");
 
-fn joined(parcel: Vec<Bytes>) -> Bytes {
-    parcel.concat().into()
+fn joined(frame: Vec<Bytes>) -> Bytes {
+    frame.concat().into()
 }
 
-fn asked(request: impl Into<AnyRequest>) -> Bytes {
+fn encoded(request: impl Into<AnyRequest>) -> Bytes {
     joined(request.into().encode(ID).expect("it is small"))
 }
 
 /// A parcel's head.
-fn head(kind: u8, described: u8) -> [u8; 16] {
-    [2, 1, 0, 0, 0, 0, 0, 0, kind, 0, 0, 0, described, 0, 0, 0]
+fn header(kind: u8, description_bytes: u8) -> [u8; 16] {
+    [2, 1, 0, 0, 0, 0, 0, 0, kind, 0, 0, 0, description_bytes, 0, 0, 0]
 }
 
 #[test]
 fn requests_and_answers_have_their_golden_bytes() {
-    assert_eq!(asked(NewProducer)[..], head(36, 0));
-    assert_eq!(asked(AnyRequest::Groups(Ask::ListGroups(ListGroups)))[..], head(70, 0));
+    assert_eq!(encoded(NewProducer)[..], header(36, 0));
+    assert_eq!(encoded(AnyRequest::Groups(Ask::ListGroups(ListGroups)))[..], header(70, 0));
     // The groups, then where they begin, counted back from there, and how many there are.
-    let epochs = [&head(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
-    assert_eq!(asked(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());
+    let epochs = [&header(7, 16)[..], &[17, 0, 0, 0, 0, 0, 0, 0], &[0xf8, 0xff, 0xff, 0xff, 1, 0, 0, 0]];
+    assert_eq!(encoded(LeaderEpochs(vec![RaftGroupId(17)]))[..], epochs.concat());
     let append = Append { batches: vec![(RaftGroupId(17), BytesMut::from("batch"))], acks: Acks::Quorum };
     let front = [17, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0xf4, 0xff, 0xff, 0xff, 1, 0, 0, 0, 2];
-    assert_eq!(asked(append)[..], [&head(1, 21)[..], &front, b"batch"].concat());
+    assert_eq!(encoded(append)[..], [&header(1, 21)[..], &front, b"batch"].concat());
     let refused = AnyResponse::encode(Err(Error::new(Code::Busy, "later")), ID);
-    assert_eq!(joined(refused)[..], [&head(0, 9)[..], &[2], b"later\xff\xff\xff"].concat());
+    assert_eq!(joined(refused)[..], [&header(0, 9)[..], &[2], b"later\xff\xff\xff"].concat());
 }
 
 #[test]
@@ -46,19 +46,19 @@ fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
         let (what, hex) = line.split_once(' ').unwrap();
         let (_, hex) = hex.split_once(' ').unwrap();
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let said: Bytes = (0..hex.len()).step_by(2).map(byte).collect();
+        let expected: Bytes = (0..hex.len()).step_by(2).map(byte).collect();
         let again = match what {
             "request" => {
-                let (id, request) = AnyRequest::decode(said.clone()).unwrap();
+                let (id, request) = AnyRequest::decode(expected.clone()).unwrap();
                 joined(request.expect(line).encode(id).unwrap())
             }
             _ => {
-                let kind = u16::from_le_bytes([said[8], said[9]]);
-                let (id, response) = AnyResponse::decode(said.clone(), NOW, |_| Some(kind)).unwrap();
+                let kind = u16::from_le_bytes([expected[8], expected[9]]);
+                let (id, response) = AnyResponse::decode(expected.clone(), NOW, |_| Some(kind)).unwrap();
                 joined(AnyResponse::encode(Ok(response.expect(line)), id))
             }
         };
-        assert_eq!(again, said, "{line}");
+        assert_eq!(again, expected, "{line}");
     }
 }
 
@@ -66,15 +66,15 @@ fn what_the_first_release_says_is_read_and_said_again_as_it_was() {
 fn whatever_is_asked_and_answered_comes_back_equal() {
     for seed in 0..300 {
         for (request, response) in samples(seed) {
-            let said = format!("{request:?}");
+            let expected = format!("{request:?}");
             let (id, read) = AnyRequest::decode(joined(request.encode(seed).unwrap())).unwrap();
-            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, said));
+            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, expected));
 
-            let said = format!("{response:?}");
-            let parcel = joined(AnyResponse::encode(Ok(response), seed));
-            let kind = u16::from_le_bytes([parcel[8], parcel[9]]);
-            let (id, read) = AnyResponse::decode(parcel, NOW, |_| Some(kind)).unwrap();
-            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, said));
+            let expected = format!("{response:?}");
+            let frame = joined(AnyResponse::encode(Ok(response), seed));
+            let kind = u16::from_le_bytes([frame[8], frame[9]]);
+            let (id, read) = AnyResponse::decode(frame, NOW, |_| Some(kind)).unwrap();
+            assert_eq!((id, format!("{:?}", read.unwrap())), (seed, expected));
         }
     }
 }
@@ -90,7 +90,7 @@ fn the_answer_of_another_request_is_refused() {
 
 #[test]
 fn what_is_too_large_for_the_way_is_refused_before_it_leaves() {
-    let batch = BytesMut::zeroed(PEER_PARCEL_BYTES_MAX);
+    let batch = BytesMut::zeroed(PEER_RPC_BYTES_MAX);
     let append = AnyRequest::from(Append { batches: vec![(RaftGroupId(17), batch)], acks: Acks::Quorum });
     assert_eq!(append.encode(ID).unwrap_err().code, Code::LimitReached);
 }

@@ -2,65 +2,65 @@
 //! new one changes no other; records travel behind as they are. `FORMAT.md` has the layout. Pure, and nothing that comes is
 //! believed.
 
-mod travels;
+mod values;
 
 use crate::request::{AnyRequest, AnyResponse};
 use bytes::{Buf, Bytes};
 use flumen_engine::groups::{Answer, Ask};
 use flumen_io::Mono;
-use flumen_model::node::limits::PEER_PARCEL_BYTES_MAX;
+use flumen_model::node::limits::PEER_RPC_BYTES_MAX;
 use flumen_model::{Code, Error, Result};
-use travels::Travels;
+use values::Codec;
 
 /// What stands in front of every parcel: the asker's number, the kind, two zeros, and the bytes of the description.
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 /// The kind of an answer that is an error.
-const REFUSED: u16 = 0;
+const ERROR_KIND: u16 = 0;
 
 /// A parcel whose head was read.
-struct Opened {
+struct RpcFrame {
     id: u64,
     kind: u16,
     /// The value without its records.
-    described: Bytes,
+    description: Bytes,
     records: Bytes,
     /// When it came.
     now: Mono,
 }
 
-impl Opened {
-    fn new(mut parcel: Bytes, now: Mono) -> Result<Opened> {
-        if parcel.len() < HEAD_BYTES {
+impl RpcFrame {
+    fn new(mut frame: Bytes, now: Mono) -> Result<RpcFrame> {
+        if frame.len() < HEADER_BYTES {
             return Err(malformed());
         }
-        let (id, kind, _) = (parcel.get_u64_le(), parcel.get_u16_le(), parcel.get_u16_le());
-        let described = parcel.get_u32_le() as usize;
-        if parcel.len() < described {
+        let (id, kind, _) = (frame.get_u64_le(), frame.get_u16_le(), frame.get_u16_le());
+        let description = frame.get_u32_le() as usize;
+        if frame.len() < description {
             return Err(malformed());
         }
-        Ok(Opened { id, kind, described: parcel.split_to(described), records: parcel, now })
+        Ok(RpcFrame { id, kind, description: frame.split_to(description), records: frame, now })
     }
 }
 
-fn pack<T: Travels>(id: u64, kind: u16, value: T) -> Vec<Bytes> {
+fn encode_frame<T: Codec>(id: u64, kind: u16, value: T) -> Vec<Bytes> {
     let mut slices = vec![Bytes::new()];
-    let mut front = value.pack(vec![0; HEAD_BYTES], &mut slices);
-    let described = (front.len() - HEAD_BYTES) as u32;
-    front[..8].copy_from_slice(&id.to_le_bytes());
-    front[8..10].copy_from_slice(&kind.to_le_bytes());
-    front[12..HEAD_BYTES].copy_from_slice(&described.to_le_bytes());
-    slices[0] = front.into();
+    let mut buffer = value.encode(vec![0; HEADER_BYTES], &mut slices);
+    let description = (buffer.len() - HEADER_BYTES) as u32;
+    buffer[..8].copy_from_slice(&id.to_le_bytes());
+    buffer[8..10].copy_from_slice(&kind.to_le_bytes());
+    buffer[12..HEADER_BYTES].copy_from_slice(&description.to_le_bytes());
+    slices[0] = buffer.into();
     slices
 }
 
 /// Whether another node would take it.
-fn check_size(parcel: &[Bytes]) -> Result<()> {
-    let bytes: usize = parcel.iter().map(Bytes::len).sum();
-    if bytes <= PEER_PARCEL_BYTES_MAX {
+fn check_size(frame: &[Bytes]) -> Result<()> {
+    let bytes: usize = frame.iter().map(Bytes::len).sum();
+    if bytes <= PEER_RPC_BYTES_MAX {
         return Ok(());
     }
     let message = format!(
-        "this takes {bytes} bytes between nodes, where {PEER_PARCEL_BYTES_MAX} is the most: ask for less"
+        "this takes {bytes} bytes between nodes, where {PEER_RPC_BYTES_MAX} is the most: ask for less"
     );
     Err(Error::new(Code::LimitReached, message))
 }
@@ -89,17 +89,17 @@ macro_rules! kinds {
             /// [`Code::LimitReached`] of one that is too large to travel.
             pub fn encode(self, id: u64) -> Result<Vec<Bytes>> {
                 let kind = self.kind();
-                let parcel = match self {
-                    $(AnyRequest::$name(request) => pack(id, kind, request),)*
-                    $(AnyRequest::Groups(Ask::$question(question)) => pack(id, kind, question),)*
+                let frame = match self {
+                    $(AnyRequest::$name(request) => encode_frame(id, kind, request),)*
+                    $(AnyRequest::Groups(Ask::$question(question)) => encode_frame(id, kind, question),)*
                 };
-                check_size(&parcel).map(|()| parcel)
+                check_size(&frame).map(|()| frame)
             }
 
-            fn of(opened: &Opened) -> Result<AnyRequest> {
-                Ok(match opened.kind {
-                    $($number => AnyRequest::$name(Travels::unpack(opened)?),)*
-                    $($question_number => AnyRequest::Groups(Ask::$question(Travels::unpack(opened)?)),)*
+            fn of(frame: &RpcFrame) -> Result<AnyRequest> {
+                Ok(match frame.kind {
+                    $($number => AnyRequest::$name(Codec::decode(frame)?),)*
+                    $($question_number => AnyRequest::Groups(Ask::$question(Codec::decode(frame)?)),)*
                     kind => {
                         let message = format!("requests of kind {kind} are newer than this node: upgrade it");
                         return Err(Error::new(Code::Unsupported, message));
@@ -111,16 +111,16 @@ macro_rules! kinds {
         impl AnyResponse {
             fn pack(self, id: u64) -> Vec<Bytes> {
                 match self {
-                    $(AnyResponse::$name(response) => pack(id, $number, response),)*
-                    $(AnyResponse::Groups(Answer::$question(response)) => pack(id, $question_number, response),)*
+                    $(AnyResponse::$name(response) => encode_frame(id, $number, response),)*
+                    $(AnyResponse::Groups(Answer::$question(response)) => encode_frame(id, $question_number, response),)*
                 }
             }
 
-            fn of(opened: &Opened) -> Result<AnyResponse> {
-                Ok(match opened.kind {
-                    $($number => AnyResponse::$name(Travels::unpack(opened)?),)*
-                    $($question_number => AnyResponse::Groups(Answer::$question(Travels::unpack(opened)?)),)*
-                    REFUSED => return Err(Travels::unpack(opened)?),
+            fn of(frame: &RpcFrame) -> Result<AnyResponse> {
+                Ok(match frame.kind {
+                    $($number => AnyResponse::$name(Codec::decode(frame)?),)*
+                    $($question_number => AnyResponse::Groups(Answer::$question(Codec::decode(frame)?)),)*
+                    ERROR_KIND => return Err(Codec::decode(frame)?),
                     _ => return Err(malformed()),
                 })
             }
@@ -196,18 +196,18 @@ impl AnyRequest {
     ///
     /// # Errors
     /// It is no parcel. One that cannot be read or done is refused by itself.
-    pub fn decode(parcel: Bytes) -> Result<(u64, Result<AnyRequest>)> {
-        let opened = Opened::new(parcel, Mono::default())?;
-        Ok((opened.id, AnyRequest::of(&opened)))
+    pub fn decode(frame: Bytes) -> Result<(u64, Result<AnyRequest>)> {
+        let frame = RpcFrame::new(frame, Mono::default())?;
+        Ok((frame.id, AnyRequest::of(&frame)))
     }
 }
 
 impl AnyResponse {
     /// An answer, or a refusal, as a parcel.
     pub fn encode(response: Result<AnyResponse>, id: u64) -> Vec<Bytes> {
-        let parcel = response.map(|response| response.pack(id));
-        let parcel = parcel.and_then(|parcel| check_size(&parcel).map(|()| parcel));
-        parcel.unwrap_or_else(|error| pack(id, REFUSED, error))
+        let frame = response.map(|response| response.pack(id));
+        let frame = frame.and_then(|frame| check_size(&frame).map(|()| frame));
+        frame.unwrap_or_else(|error| encode_frame(id, ERROR_KIND, error))
     }
 
     /// The asker's number of a parcel that came at `now`, and what is answered to a request of the kind that `kind_of` gives for
@@ -216,14 +216,14 @@ impl AnyResponse {
     /// # Errors
     /// It is no parcel, or nobody asked.
     pub(crate) fn decode(
-        parcel: Bytes,
+        frame: Bytes,
         now: Mono,
         kind_of: impl FnOnce(u64) -> Option<u16>,
     ) -> Result<(u64, Result<AnyResponse>)> {
-        let opened = Opened::new(parcel, now)?;
-        let kind = kind_of(opened.id).ok_or_else(malformed)?;
-        let fits = opened.kind == kind || opened.kind == REFUSED;
-        Ok((opened.id, if fits { AnyResponse::of(&opened) } else { Err(malformed()) }))
+        let frame = RpcFrame::new(frame, now)?;
+        let kind = kind_of(frame.id).ok_or_else(malformed)?;
+        let fits = frame.kind == kind || frame.kind == ERROR_KIND;
+        Ok((frame.id, if fits { AnyResponse::of(&frame) } else { Err(malformed()) }))
     }
 }
 
