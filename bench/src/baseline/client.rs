@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 /// Answers read at once; more than are ever in flight.
 const READ_BYTES: usize = 64 * 1024;
 /// A server that answers nothing for this long is dead.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One request in flight for about `length`, with blocking calls.
 pub fn ping(mut stream: TcpStream, length: Duration) -> Result<Sample> {
-    stream.set_read_timeout(Some(PATIENCE)).map_err(|e| failed("cannot set a socket's timeout", e))?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(|e| failed("cannot set a socket's timeout", e))?;
     let (request, mut response) = ([7; REQUEST_BYTES], [0; RESPONSE_BYTES]);
     let mut sample = Sample::default();
     let start = Instant::now() + warm_up(length);

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 const DISKS: usize = 3;
 const MAJORITY: usize = 2;
 /// Between two looks at disks that all say nothing.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the head of this file.
 pub struct Replicated {
@@ -119,7 +119,7 @@ fn lead(mut client: TcpStream, disks: &[File; DISKS]) -> io::Result<ServerUse> {
 fn wait_for_acks(disks: &[File; DISKS], owed: &mut [usize; DISKS], wanted: usize) -> io::Result<()> {
     let mut responses = [0; 64 * RESPONSE_BYTES];
     while owed.iter().filter(|owed| **owed == 0).count() < wanted {
-        let ready = sys::wait_which(disks, LOOK_EVERY)?;
+        let ready = sys::wait_which(disks, POLL_INTERVAL)?;
         for (at, _) in ready.iter().enumerate().filter(|(_, ready)| **ready) {
             match (&disks[at]).read(&mut responses)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),

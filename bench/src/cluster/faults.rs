@@ -15,11 +15,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const MAJORITY: usize = 2;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// An election takes one to two seconds.
 const LONGER_THAN_AN_ELECTION: Duration = Duration::from_millis(2500);
 /// All has to be well within this time once all nodes run and reach each other.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 macro_rules! faults {
     ($($(#[$doc:meta])* $name:ident = $text:literal;)*) => {
@@ -288,7 +288,7 @@ impl Conductor {
             if left.is_zero() {
                 return Ok(());
             }
-            thread::sleep(left.min(LOOK_EVERY));
+            thread::sleep(left.min(POLL_INTERVAL));
         }
     }
 
@@ -331,14 +331,14 @@ impl Conductor {
 
     /// Waits while something is wrong, which may not last.
     pub(super) fn wait_while(&mut self, wrong: impl Fn(&Conductor) -> Option<String>) -> Result<()> {
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while let Some(what) = wrong(self) {
-            if Instant::now() > give_up {
+            if Instant::now() > deadline {
                 let text =
-                    format!("{what} for {} s, with most nodes running and connected", PATIENCE.as_secs());
+                    format!("{what} for {} s, with most nodes running and connected", TIMEOUT.as_secs());
                 return Err(Error::new(Code::Timeout, text));
             }
-            self.wait(LOOK_EVERY)?;
+            self.wait(POLL_INTERVAL)?;
         }
         Ok(())
     }

@@ -18,8 +18,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long a node may take until it serves, or until it has ended.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Running {
     child: Child,
@@ -112,15 +112,15 @@ impl Fleet {
 
     /// Waits until a node serves.
     pub(super) fn wait_ready(&mut self, node: usize) -> Result<()> {
-        let give_up = Instant::now() + PATIENCE;
-        while Instant::now() < give_up {
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
             let running = self.nodes[node].running.as_ref().expect("it was started");
-            if running.ready.recv_timeout(LOOK_EVERY).is_ok() {
+            if running.ready.recv_timeout(POLL_INTERVAL).is_ok() {
                 return Ok(());
             }
             self.must_live()?;
         }
-        Err(self.fell(node, format!("does not serve after {} s", PATIENCE.as_secs())))
+        Err(self.fell(node, format!("does not serve after {} s", TIMEOUT.as_secs())))
     }
 
     /// Fails when a node has ended that nobody told to.
@@ -186,10 +186,10 @@ impl Fleet {
 
     fn wait_ended(&mut self, node: usize) -> Result<()> {
         let Some(mut running) = self.nodes[node].running.take() else { return Ok(()) };
-        let give_up = Instant::now() + PATIENCE;
-        while Instant::now() < give_up {
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
             match running.child.try_wait() {
-                Ok(None) => thread::sleep(LOOK_EVERY),
+                Ok(None) => thread::sleep(POLL_INTERVAL),
                 Ok(Some(status)) if status.success() => return Ok(()),
                 ended => {
                     let how = ended.map_or_else(|error| error.to_string(), how_ended);
@@ -198,7 +198,7 @@ impl Fleet {
             }
         }
         self.nodes[node].running = Some(running);
-        Err(self.fell(node, format!("was told to end, and still runs after {} s", PATIENCE.as_secs())))
+        Err(self.fell(node, format!("was told to end, and still runs after {} s", TIMEOUT.as_secs())))
     }
 }
 

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 const MACHINES: usize = 6;
 /// So long a cluster may be without a controller, and take to remove a node.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// All machines; the first one begins the cluster.
 pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
@@ -26,13 +26,13 @@ pub(super) fn machines(dir: &Path) -> Result<Vec<Member>> {
 
 /// Asks one node after the other, until one answers.
 pub(super) fn call_any_node<R: Request>(nodes: &[SocketAddr], request: &R) -> Result<R::Reply> {
-    let (give_up, mut nodes) = (Instant::now() + PATIENCE, nodes.iter().cycle());
+    let (deadline, mut nodes) = (Instant::now() + TIMEOUT, nodes.iter().cycle());
     loop {
         let connected =
             RawConnection::connect_following(nodes.next().expect("there is a node"), Some(ShardId(0)));
         match connected.and_then(|mut connection| connection.call(request)) {
-            Err(error) if error.kind() != Kind::Invalid && Instant::now() < give_up => {
-                std::thread::sleep(AGAIN)
+            Err(error) if error.kind() != Kind::Invalid && Instant::now() < deadline => {
+                std::thread::sleep(RETRY_DELAY)
             }
             response => return response,
         }
@@ -96,7 +96,7 @@ impl Conductor {
     /// Waits until nothing moves, and a node has nothing any more.
     fn wait_until_balanced(&mut self, empty: Option<NodeId>) -> Result<()> {
         self.wait_while(|this| {
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(RETRY_DELAY);
             let said =
                 this.replicas().and_then(|replicas| Ok((replicas, this.admin_operation(Order::Look)?)));
             let is_still = said.as_ref().is_ok_and(|(replicas, progress)| {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 const CLIENT: &str = "flumen-bench";
 /// How long a connection may take to open, and a small question to be answered.
-const WITHIN: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The versions that are spoken: all name topics by their names.
 fn version(api: Api) -> i16 {
@@ -35,7 +35,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) async fn open(address: SocketAddr) -> io::Result<Link> {
-        let stream = timeout(WITHIN, TcpStream::connect(address)).await??;
+        let stream = timeout(TIMEOUT, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
         Ok(Link { stream, received: BytesMut::new(), correlation_id: 0 })
     }
@@ -85,7 +85,7 @@ impl Links {
             None => Link::open(self.addresses[node]).await?,
         };
         let header = link.send(api, request).await?;
-        let answer = timeout(WITHIN, link.receive(header)).await??;
+        let answer = timeout(TIMEOUT, link.receive(header)).await??;
         self.links[node] = Some(link);
         Ok(answer)
     }

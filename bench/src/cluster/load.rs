@@ -20,8 +20,8 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
 
 /// How long a healthy cluster may take for what is left to do.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 /// Small segments, so that there are many.
 const SEGMENT_BYTES: &str = "1048576";
@@ -111,8 +111,8 @@ async fn finish(scene: &Scene, mut tasks: JoinSet<()>, stuck: &str) -> Result<()
         biased;
         _ = phase.wait_for(|phase| *phase == Phase::Over) => Ok(()),
         ended = wait => ended,
-        () = sleep(PATIENCE) => {
-            let what = format!("{stuck} for {} s, with all nodes running", PATIENCE.as_secs());
+        () = sleep(TIMEOUT) => {
+            let what = format!("{stuck} for {} s, with all nodes running", TIMEOUT.as_secs());
             scene.report_anomaly(Kind::Stuck, "the cluster", what);
             scene.phase.send_replace(Phase::Over);
             Ok(())
@@ -140,7 +140,7 @@ async fn create_topics(scene: &Scene) -> Result<()> {
         if scene.routes.borrow().all_have_leaders() {
             return Ok(());
         }
-        if scene.is(Phase::Over) || began.elapsed() > PATIENCE {
+        if scene.is(Phase::Over) || began.elapsed() > TIMEOUT {
             break;
         }
         match links.call::<CreateTopicsResponse>(node, Api::CreateTopics, &request).await {
@@ -156,7 +156,7 @@ async fn create_topics(scene: &Scene) -> Result<()> {
             }
             Err(error) => last = format!("node {}: {error}", node + 1),
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
     Err(Error::new(Code::NotReady, format!("the topics cannot be created: {last}")))
 }

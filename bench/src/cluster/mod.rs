@@ -68,7 +68,7 @@ const SCRIPT: Script = Script {
 /// Shards of each node.
 const SHARDS: u16 = 2;
 /// How often a replica that is behind may be looked at again, and what it is given to catch up each time.
-const LOOKS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// One node of a cluster.
@@ -254,7 +254,7 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
     let scene = conductor.scene.clone();
     let ends: Vec<u64> = (0..scene.places.len()).map(|partition| scene.ledger().end(partition)).collect();
     let (all, holders) = (conductor.fleet.running(), conductor.holders()?);
-    for look in 1.. {
+    for attempt in 1.. {
         progress.says("comparing the disks of the nodes".to_owned());
         conductor.fleet.end(&all)?;
         let mut behind = Vec::new();
@@ -288,7 +288,7 @@ fn compare(conductor: &mut Conductor, members: &Arc<dyn Members>, progress: &Pro
         if behind.is_empty() {
             return Ok(());
         }
-        if look == LOOKS_MAX {
+        if attempt == ATTEMPTS_MAX {
             for (node, partition, has, end) in behind {
                 let what =
                     format!("node {} has the log up to offset {has}, the others up to {end}", node + 1);

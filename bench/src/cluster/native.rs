@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// Records without an ack that a writer goes on with.
 const OPEN_MAX: usize = 100;
 const BURST_MAX: usize = 20;
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn client(scene: &Scene, chance: &mut Chance) -> Client {
     let servers = scene.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -40,7 +40,7 @@ pub(super) async fn wait_for_topics(scene: &Scene) {
         let client = Client::new(&node.to_string(), Settings::default());
         for (topic, _) in scene.script.topics {
             while !scene.is(Phase::Over) && !knows(&client, topic).await {
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -162,7 +162,7 @@ pub(super) async fn read(scene: Arc<Scene>, mut chance: Chance) {
     while !is_at_end(&scene, by) {
         let record = tokio::select! {
             record = subscriber.next() => record,
-            () = sleep(AGAIN) => continue,
+            () = sleep(RETRY_DELAY) => continue,
         };
         let record = match record {
             Ok(record) => record,

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const GROUP: StrBytes = StrBytes::from_static_str("readers");
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The time that stands for the end of a log.
 const LATEST: i64 = -1;
 
@@ -41,7 +41,7 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
             if !scene.is(Phase::Load) {
                 return;
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
         scene.record(Event::Committed { partition, position });
         if let Some(returned) = member.fetch_committed(partition, &mut chance).await {
@@ -54,7 +54,7 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
         if !scene.is(Phase::Load) {
             return;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 

@@ -21,7 +21,7 @@ const GREETING_BYTES: usize = 112;
 const NODE_AT: usize = 64;
 const PIECE_BYTES: usize = 64 * 1024;
 /// How often it is looked whether a node that has ended is back.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Ways that are cut: from a node, to a node, both by their places from 0.
 type Cuts = Vec<(usize, usize)>;
@@ -101,7 +101,7 @@ async fn when_back(at: SocketAddr, listens: SocketAddr) -> TcpListener {
         {
             return listener;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -234,7 +234,7 @@ mod tests {
             let began = Instant::now();
             while refused().is_err() != is_refused {
                 assert!(began.elapsed() < Duration::from_secs(60), "refused: {}", !is_refused);
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(POLL_INTERVAL);
             }
         };
         until(true);

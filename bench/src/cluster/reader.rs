@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 const WAIT_MS: i32 = 200;
 const FETCH_BYTES: i32 = 1 << 20;
 /// A node that says nothing for so long is asked again over another connection.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
-const AGAIN: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// Reads a partition until all is written and read.
@@ -33,7 +33,7 @@ pub(super) async fn read(scene: Arc<Scene>, partition: usize, by: Reader) {
             result.unwrap_or_else(|error| scene.check_io_error(node, &error));
         }
         if !is_at_end(&scene, partition, by) {
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
     if !scene.is(Phase::Over) {
@@ -72,7 +72,7 @@ async fn fetch_from(
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
         let header = link.send(Api::Fetch, &request).await?;
-        let response: FetchResponse = timeout(SILENCE_MAX, link.receive(header)).await??;
+        let response: FetchResponse = timeout(RESPONSE_TIMEOUT, link.receive(header)).await??;
         let partition_response = response.responses.first().and_then(|topic| topic.partitions.first());
         match partition_response {
             Some(partition_response) if partition_response.error_code == 0 => {

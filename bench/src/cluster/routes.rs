@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How often each node is asked.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The leaders, by partition, and how many nodes each node names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +103,6 @@ pub(super) async fn follow(scene: Arc<Scene>, node: usize) {
             }
             Err(error) => scene.check_io_error(node, &error),
         }
-        sleep(ASK_EVERY).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }

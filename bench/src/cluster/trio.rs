@@ -26,8 +26,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 
 /// A leader is known soon, unless the machine has much else to do.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What a move that was taken back has copied must be gone before the next part.
 const DELETED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -80,15 +80,15 @@ impl Trio {
         drop(self.nodes[0].producer(load)?);
         let at = |error| failed("the nodes do not say who leads", error);
         let runtime = Builder::new_current_thread().enable_all().build().map_err(at)?;
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match runtime.block_on(routes::leader_of(&mut Links::new(&self.kafka), load.topic)) {
                 Ok(Some(leader)) => return Ok(leader),
-                answer if Instant::now() > give_up => {
+                answer if Instant::now() > deadline => {
                     answer.map_err(at)?;
                     return Err(Error::new(Code::NotReady, format!("nobody leads '{}'", load.topic)));
                 }
-                _ => std::thread::sleep(LOOK_EVERY),
+                _ => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -234,15 +234,15 @@ impl Trio {
 }
 
 fn wait_until(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so()? {
-        if Instant::now() > give_up {
+        if Instant::now() > deadline {
             return Err(Error::new(
                 Code::Timeout,
-                format!("it takes over {PATIENCE:?} until {what}: use a quieter machine"),
+                format!("it takes over {TIMEOUT:?} until {what}: use a quieter machine"),
             ));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 const IN_FLIGHT_MAX: usize = 5;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// After something failed.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A node that says nothing for so long is asked again over another connection.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_MS: i32 = 5000;
 
 /// Errors that a producer sends its batch again for.
@@ -47,7 +47,7 @@ pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut chance: Chanc
                 let mut writer = Writer::begin(scene.clone(), partition, producer, bursts);
                 writer.run(&mut chance).await;
             }
-            None => sleep(AGAIN).await,
+            None => sleep(RETRY_DELAY).await,
         }
     }
 }
@@ -66,7 +66,7 @@ pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut chance: Chance
             }
             return;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -138,7 +138,7 @@ impl Writer {
                 result.unwrap_or_else(|error| self.scene.check_io_error(node, &error));
             }
             if !self.is_done() {
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -194,7 +194,7 @@ impl Writer {
                 }
                 () = sleep_until(self.next_burst), if has_capacity => {}
                 _ = routes.wait_for(|routes| routes.leader(partition) != Some(node)) => return Ok(()),
-                () = sleep_until(last_response + SILENCE_MAX), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
+                () = sleep_until(last_response + RESPONSE_TIMEOUT), if header.is_some() => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
     }

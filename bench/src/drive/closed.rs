@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Slices of a part's throughput over time.
 const SLICES: usize = 20;
 /// No answer for this long means that the target is dead.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A closed load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub fn run_count(target: &mut (impl Target + ?Sized), window: u64, requests: u64
             sent += 1;
         }
         let before = now;
-        target.poll(PATIENCE, &mut done)?;
+        target.poll(TIMEOUT, &mut done)?;
         now = clock.now();
         alive(done.len(), now - before)?;
         ended += done.drain(..).count() as u64;
@@ -91,7 +91,7 @@ fn run(target: &mut (impl Target + ?Sized), load: Closed, clock: &mut impl Clock
             next += 1;
         }
         let waited = now;
-        target.poll(PATIENCE, &mut done)?;
+        target.poll(TIMEOUT, &mut done)?;
         now = clock.now();
         alive(done.len(), now - waited)?;
         for id in done.drain(..) {
@@ -112,12 +112,12 @@ fn run(target: &mut (impl Target + ?Sized), load: Closed, clock: &mut impl Clock
 
 /// A poll that brought nothing for all of its patience means a dead target.
 pub(super) fn alive(done: usize, waited: Duration) -> Result<()> {
-    if done > 0 || waited < PATIENCE {
+    if done > 0 || waited < TIMEOUT {
         return Ok(());
     }
     Err(Error::new(
         Code::Timeout,
-        format!("the server did not answer for {} s: see its log", PATIENCE.as_secs()),
+        format!("the server did not answer for {} s: see its log", TIMEOUT.as_secs()),
     ))
 }
 
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn silence_is_an_error_and_not_a_hang() {
-        assert_eq!(alive(0, PATIENCE).unwrap_err().code, Code::Timeout);
-        assert!(alive(0, PATIENCE / 2).is_ok() && alive(1, PATIENCE).is_ok());
+        assert_eq!(alive(0, TIMEOUT).unwrap_err().code, Code::Timeout);
+        assert!(alive(0, TIMEOUT / 2).is_ok() && alive(1, TIMEOUT).is_ok());
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Near a due time the driver polls without waiting: waking up takes a sleeping core this long.
 const SPIN: Duration = Duration::from_micros(80);
 /// The longest wait while something is in flight; also how long the end of a run waits for it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An open load.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -81,7 +81,7 @@ fn run(target: &mut (impl Target + ?Sized), load: Open, clock: &mut impl Clock) 
         }
         let before = now;
         let to_due = if more && !full { Some(schedule.due(next).saturating_sub(now)) } else { None };
-        target.poll(to_due.map_or(PATIENCE, |wait| wait.saturating_sub(SPIN)), &mut done)?;
+        target.poll(to_due.map_or(TIMEOUT, |wait| wait.saturating_sub(SPIN)), &mut done)?;
         now = clock.now();
         if to_due.is_none() {
             alive(done.len(), now - before)?;

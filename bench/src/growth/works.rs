@@ -17,7 +17,7 @@ pub(super) const GIGABYTE: u64 = 1_000_000_000;
 const BATCHES_EACH: u64 = 32;
 const RECORDS_EACH: u64 = 500;
 /// A node that has spread nothing for so long keeps the rest in memory.
-const SPREAD_PATIENCE: Duration = Duration::from_secs(2);
+const SEGMENT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WIDE: Load = Load { topic: "bench-wide", records: 16, in_flight: 256, ..SINGLE };
 const CROWDED: Load = Load { topic: "bench-crowded", partitions: 16, ..SINGLE };
@@ -107,7 +107,7 @@ fn write(node: &dyn Node, load: &Load, requests: u64) -> Result<()> {
 /// making of its files.
 fn wait_for_segments(node: &dyn Node, bytes: u64) -> Result<()> {
     let (mut flushed, mut since) = (0, Instant::now());
-    while flushed < bytes / 10 * 9 && since.elapsed() < SPREAD_PATIENCE {
+    while flushed < bytes / 10 * 9 && since.elapsed() < SEGMENT_FLUSH_TIMEOUT {
         thread::sleep(Duration::from_millis(10));
         let now = node.counters()?.segment_flush_bytes;
         if now > flushed {

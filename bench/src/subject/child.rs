@@ -19,9 +19,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// A node must serve within this time: recovery is bounded by seconds, formatting a journal may take some more.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two tries to connect: fine enough to time a restart.
-const AGAIN: Duration = Duration::from_millis(2);
+const RETRY_DELAY: Duration = Duration::from_millis(2);
 /// Bytes of a dead node's log that are told.
 const LOG_TAIL_BYTES: usize = 2000;
 
@@ -47,16 +47,16 @@ impl Nodes for ChildNodes {
         }
         let address = address::free(1)?[0];
         let mut child = Running::start((self.command)(start, address), start)?;
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match NativeNode::connect(&address.to_string()) {
                 Ok(node) => {
                     return Ok(Box::new(ChildNode { pid: child.child.id(), child: Mutex::new(child), node }));
                 }
-                Err(error) if Instant::now() > give_up => return Err(error),
+                Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => child.must_live()?,
             }
-            thread::sleep(AGAIN);
+            thread::sleep(RETRY_DELAY);
         }
     }
 }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// A new topic's partitions must all serve within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks at something that is not ready yet.
-const AGAIN: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Segments of a topic that keeps few bytes: what it keeps is a whole number of them.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -68,14 +68,14 @@ impl NativeNode {
             let (partitions, settings) = (load.partitions, settings(load));
             connection.call(&CreateTopicRequest { name: name.to_owned(), partitions, settings })?;
         }
-        let give_up = Instant::now() + READY_TIMEOUT;
+        let deadline = Instant::now() + READY_TIMEOUT;
         let topic = loop {
             match find(&mut connection, name)? {
                 Some(topic) => break topic,
-                None => pause(give_up, name)?,
+                None => pause(deadline, name)?,
             }
         };
-        self.wait_until_ready(&topic.partitions, name, give_up)
+        self.wait_until_ready(&topic.partitions, name, deadline)
     }
 
     /// Asks each shard for its partitions until all of them can be described.
@@ -83,7 +83,7 @@ impl NativeNode {
         &self,
         partitions: &[PartitionMetadata],
         name: &str,
-        give_up: Instant,
+        deadline: Instant,
     ) -> Result<Vec<Place>> {
         let mut ends: Vec<Option<Offset>> = vec![None; partitions.len()];
         let mut shards: Vec<ShardId> = partitions.iter().map(|partition| partition.shard).collect();
@@ -100,7 +100,7 @@ impl NativeNode {
                     ends[*at] = is_ready(group.error, name)?.then_some(group.high_watermark);
                 }
                 if mine.iter().any(|at| ends[*at].is_none()) {
-                    pause(give_up, name)?;
+                    pause(deadline, name)?;
                 }
             }
         }
@@ -152,14 +152,14 @@ fn find(connection: &mut RawConnection, name: &str) -> Result<Option<TopicMetada
     Ok(reply.topics.into_iter().find(|topic| topic.name == name))
 }
 
-fn pause(give_up: Instant, name: &str) -> Result<()> {
-    if Instant::now() > give_up {
+fn pause(deadline: Instant, name: &str) -> Result<()> {
+    if Instant::now() > deadline {
         return Err(Error::new(
             Code::Timeout,
             format!("'{name}' does not serve after {} s", READY_TIMEOUT.as_secs()),
         ));
     }
-    thread::sleep(AGAIN);
+    thread::sleep(RETRY_DELAY);
     Ok(())
 }
 

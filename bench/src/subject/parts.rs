@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 /// A reader looks this often whether its time is over.
 const READ_WAIT: Duration = Duration::from_millis(50);
 /// A reader that gets nothing for this long will get nothing.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Payload between two looks at whether the journal has turned.
 const TURN_STEP_BYTES: u64 = 32 << 20;
 /// A journal that has not turned after so much is none.
 const TURN_BYTES_MAX: u64 = 64 << 30;
 /// After a load a node is looked at so often, and so many times at most, whether it still works on it.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-const LOOKS_MAX: usize = 200;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const POLLS_MAX: usize = 200;
 /// Slices of an open load's throughput over time.
 const SLICES: usize = 60;
 /// The longest stalls that are kept.
@@ -91,8 +91,8 @@ impl Scene {
         self.node.stand_still(false)?;
         let done = work()?;
         let mut before = self.node.counters()?;
-        for _ in 0..LOOKS_MAX {
-            thread::sleep(LOOK_EVERY);
+        for _ in 0..POLLS_MAX {
+            thread::sleep(POLL_INTERVAL);
             let now = self.node.counters()?;
             if now.activities(before).next().is_none() {
                 break;
@@ -275,7 +275,7 @@ pub(crate) fn read_to_end(node: &dyn Node, topic: &str, over: impl Fn() -> bool)
         all.bytes += taken.bytes;
         if taken.records > 0 {
             last_progress = Instant::now();
-        } else if last_progress.elapsed() > PATIENCE {
+        } else if last_progress.elapsed() > TIMEOUT {
             let text =
                 format!("a reader of '{topic}' gets nothing any more, before its end: see the node's log");
             return Err(Error::new(Code::Timeout, text));

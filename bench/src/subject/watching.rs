@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Between two looks. What lies between them may have happened at any time in between.
-const EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Looks at `node` until `over`, and tells what it did since it was as in `before`, as events; times count from `start`.
 pub(super) fn watch(
@@ -19,10 +19,10 @@ pub(super) fn watch(
 ) -> Result<Vec<Event>> {
     let mut log = Log::new(Duration::ZERO, before);
     loop {
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         // The last look comes behind the end.
         let is_last = over.load(Ordering::Relaxed);
-        log.look(since(start), node.counters()?);
+        log.observe(since(start), node.counters()?);
         if is_last {
             return Ok(log.events);
         }
@@ -46,7 +46,7 @@ impl Log {
     }
 
     /// Something that went on from look to look is one event, unless it is known how long it held appends up.
-    fn look(&mut self, now: Duration, counters: ServerCounters) {
+    fn observe(&mut self, now: Duration, counters: ServerCounters) {
         let (from, before) = self.last;
         for (what, held) in counters.activities(before) {
             match self.events.iter_mut().rev().find(|event| event.what == what) {
@@ -72,7 +72,7 @@ mod tests {
         };
         let mut log = Log::new(ms(0), at(0, 0));
         let looks = [(50, at(1, 0)), (100, at(2, 1)), (150, at(2, 1)), (200, at(3, 1))];
-        looks.into_iter().for_each(|(now, counters)| log.look(ms(now), counters));
+        looks.into_iter().for_each(|(now, counters)| log.observe(ms(now), counters));
         let event = |from, to, what: &str| Event {
             from: ms(from),
             to: ms(to),
@@ -92,7 +92,7 @@ mod tests {
         let mut log = Log::new(ms(0), at(0));
         [(50, at(20_000)), (100, at(25_000))]
             .into_iter()
-            .for_each(|(now, counters)| log.look(ms(now), counters));
+            .for_each(|(now, counters)| log.observe(ms(now), counters));
         assert_eq!(log.events.iter().map(|event| event.held).collect::<Vec<_>>(), [ms(20), ms(5)]);
     }
 }

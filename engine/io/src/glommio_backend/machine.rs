@@ -6,7 +6,7 @@ use super::backend::GlommioBackend;
 use super::channel::{GlommioRxHalf, GlommioTxHalf, channel};
 use super::{preflight, probe};
 use crate::real::cores::{self, DsyncMethod, Gate};
-use crate::real::patience::patiently;
+use crate::real::retry::retry_on_enomem;
 use crate::traits::{Core, Machine};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use std::future::Future;
@@ -110,5 +110,6 @@ fn make_executor(core: Core, config: &GlommioConfig, io_memory: usize) -> io::Re
             .preempt_timer(PREEMPT_TIMER);
         builder.make().map_err(io::Error::from)
     };
-    patiently(make).map_err(|e| io::Error::other(format!("core {} on CPU {cpu} did not start: {e}", core.0)))
+    retry_on_enomem(make)
+        .map_err(|e| io::Error::other(format!("core {} on CPU {cpu} did not start: {e}", core.0)))
 }

@@ -1,7 +1,7 @@
 //! What the kernel must offer, looked at before an executor starts: glommio's own complaints mislead, and some
 //! end the process. Says exactly what to allow. Changes nothing.
 
-use crate::real::{patience::patiently, refusal};
+use crate::real::{refusal, retry::retry_on_enomem};
 use io_uring::{IoUring, Probe, opcode};
 use std::io;
 
@@ -23,7 +23,7 @@ pub struct PreflightReport {
 /// The error is one sentence for the operator.
 pub fn preflight() -> Result<PreflightReport, String> {
     let kernel = refusal::kernel_release();
-    let entered = patiently(|| IoUring::new(8)).and_then(|ring| ring.submit().map(|_| ring));
+    let entered = retry_on_enomem(|| IoUring::new(8)).and_then(|ring| ring.submit().map(|_| ring));
     let ring = entered.map_err(|e| refusal::explain(&e, &kernel, LINUX))?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe).map_err(|e| {

@@ -1,6 +1,6 @@
 //! What the kernel must offer, tried before a core starts. Says exactly what to allow. Changes nothing.
 
-use crate::real::{patience::patiently, refusal};
+use crate::real::{refusal, retry::retry_on_enomem};
 use io_uring::{IoUring, Probe, opcode};
 use std::io;
 
@@ -43,7 +43,7 @@ pub(super) fn ring() -> io::Result<(IoUring, bool)> {
     let mut builder = IoUring::builder();
     builder.setup_cqsize(COMPLETIONS).setup_submit_all().setup_taskrun_flag();
     let deferred = || builder.clone().setup_single_issuer().setup_defer_taskrun().build(SUBMISSIONS);
-    match patiently(deferred) {
+    match retry_on_enomem(deferred) {
         Ok(uring) => Ok((uring, true)),
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
             let cooperative = builder.clone().setup_coop_taskrun().build(SUBMISSIONS);

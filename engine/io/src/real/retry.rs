@@ -7,22 +7,25 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// How often a start is tried, and what lies between two tries: five seconds in all.
-const TRIES: u32 = 250;
-const PAUSE: Duration = Duration::from_millis(20);
+const ATTEMPTS: u32 = 250;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Does what begins with a ring, and again while there is no memory for it.
-pub(crate) fn patiently<T>(begin: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    with_pauses(begin, || sleep(PAUSE))
+pub(crate) fn retry_on_enomem<T>(attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    retry_with_pauses(attempt, || sleep(RETRY_DELAY))
 }
 
-fn with_pauses<T>(mut begin: impl FnMut() -> io::Result<T>, mut pause: impl FnMut()) -> io::Result<T> {
-    for _ in 1..TRIES {
-        match begin() {
+fn retry_with_pauses<T>(
+    mut attempt: impl FnMut() -> io::Result<T>,
+    mut pause: impl FnMut(),
+) -> io::Result<T> {
+    for _ in 1..ATTEMPTS {
+        match attempt() {
             Err(error) if error.raw_os_error() == Some(libc::ENOMEM) => pause(),
             ended => return ended,
         }
     }
-    begin()
+    attempt()
 }
 
 #[cfg(test)]
@@ -32,11 +35,11 @@ mod tests {
     /// How a start ends that fails so many times for this reason, and how often it paused.
     fn start(failures: u32, errno: i32) -> (io::Result<u32>, u32) {
         let (mut tried, mut pauses) = (0, 0);
-        let begin = || {
+        let attempt = || {
             tried += 1;
             if tried > failures { Ok(tried) } else { Err(io::Error::from_raw_os_error(errno)) }
         };
-        (with_pauses(begin, || pauses += 1), pauses)
+        (retry_with_pauses(attempt, || pauses += 1), pauses)
     }
 
     #[test]
@@ -47,9 +50,9 @@ mod tests {
 
     #[test]
     fn a_start_without_memory_fails_in_the_end() {
-        let (ended, pauses) = start(TRIES, libc::ENOMEM);
+        let (ended, pauses) = start(ATTEMPTS, libc::ENOMEM);
         assert_eq!(ended.unwrap_err().raw_os_error(), Some(libc::ENOMEM));
-        assert_eq!(pauses, TRIES - 1);
+        assert_eq!(pauses, ATTEMPTS - 1);
     }
 
     #[test]
