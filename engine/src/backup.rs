@@ -233,7 +233,7 @@ impl<B: IoBackend> BackupShard<B> {
     async fn checkpoint(&self, log: &Rc<RaftGroupLog<B>>) -> Result<()> {
         self.wait_for_capacity().await;
         self.log.checkpoint(log, &*self.machines).await?;
-        self.log.hurry();
+        self.log.expedite();
         self.log.written().await;
         Ok(())
     }

@@ -318,11 +318,11 @@ impl<B: IoBackend> Shard<B> {
             });
             // Of a state group somebody always waits, and a replica's answer is waited for elsewhere.
             if raft_group.is_state() || is_replicated == Some(true) {
-                self.log.hurry();
+                self.log.expedite();
             } else if let Some(partition) = self.partitions.borrow().get(&raft_group) {
                 partition.ack_memory();
                 if partition.is_awaited() {
-                    self.log.hurry();
+                    self.log.expedite();
                 }
             }
         }

@@ -24,7 +24,7 @@ pub enum Durability {
     /// write and flush); the file must have been opened with [`Access::durable`].
     Durable,
     /// The same, and nobody waits for it: what else the core has to do need not stand back.
-    Unhurried,
+    Background,
 }
 
 impl Durability {

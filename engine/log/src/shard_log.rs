@@ -330,8 +330,8 @@ impl<B: IoBackend> ShardLog<B> {
     }
 
     /// Somebody waits for what was written so far.
-    pub fn hurry(&self) {
-        self.journal.hurry();
+    pub fn expedite(&self) {
+        self.journal.expedite();
     }
 
     /// Takes a committed entry into the group's log and the cache.

@@ -233,7 +233,7 @@ impl<B: IoBackend> Shard<B> {
         if self.log.raft_group(raft_group).is_some_and(|known| Rc::ptr_eq(&known, log)) {
             let written = Install::Written(ready.number, image.machine);
             self.copies.installs.borrow_mut().insert(raft_group, written);
-            self.log.hurry();
+            self.log.expedite();
         }
         Ok(())
     }

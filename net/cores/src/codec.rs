@@ -132,7 +132,7 @@ macro_rules! kinds {
 kinds! {
     1 Append;
     2 Fetch;
-    3 Hurry;
+    3 CompleteFetch;
     4 OffsetsByTime;
     5 EpochEnds;
     6 DeleteRecords;

@@ -2,7 +2,7 @@
 //! that hurries the others.
 
 use crate::codec::malformed;
-use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
+use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
 use crate::router::Router;
 use flumen_io::IoBackend;
 use flumen_model::{NodeId, Result, ShardId};
@@ -98,17 +98,17 @@ impl<B: IoBackend> Router<B> {
         self.backend().spawn(async move {
             let read = read.await;
             // Whoever is done first has what the client waits for, or the time is over.
-            this.hurry(ticket, Some(shard));
+            this.complete_fetch(ticket, Some(shard));
             read
         })
     }
 
     /// Ends the wait of all shards of a fetch, once, but for the one that is done.
-    fn hurry(self: &Rc<Self>, ticket: Ticket, done: Option<ShardId>) {
+    fn complete_fetch(self: &Rc<Self>, ticket: Ticket, done: Option<ShardId>) {
         let shared = self.shared_fetches.borrow_mut().remove(&ticket.number);
         let shards = shared.into_iter().flat_map(|shared| shared.shards);
         for shard in shards.filter(|shard| Some(*shard) != done) {
-            drop(self.call(shard, Hurry(ticket)));
+            drop(self.call(shard, CompleteFetch(ticket)));
         }
     }
 
@@ -119,7 +119,7 @@ impl<B: IoBackend> Router<B> {
             shared.found.get() >= shared.bytes_min as i64
         });
         if is_enough {
-            self.hurry(ticket, None);
+            self.complete_fetch(ticket, None);
         }
     }
 }

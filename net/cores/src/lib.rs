@@ -29,9 +29,9 @@ pub use leaders::{Leaders, Witness};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 pub use request::{
-    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CreateTopic, DeleteRecords,
-    DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart,
-    GroupImage, GrowTopic, HandOver, Hurry, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic,
+    DeleteRecords, DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart,
+    FetchedPart, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
     OffsetsByTime, Producers, Request,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};

@@ -1,7 +1,7 @@
 //! What workers ask of a queue's partition: plain values like the others in `request.rs`.
 
 use crate::fetching::Ticket;
-use crate::request::Hurry;
+use crate::request::CompleteFetch;
 use crate::router::Router;
 use bytes::Bytes;
 use flumen_engine::shares::{AcknowledgeType, Acquired, Counts, Holder, Member};
@@ -104,7 +104,7 @@ impl<B: IoBackend> Router<B> {
         match select2(acquired, gone).await {
             Either::Left(acquired) => Some(acquired),
             Either::Right(()) => {
-                drop(self.backend().spawn(self.call_node(node, shard, Hurry(ticket))));
+                drop(self.backend().spawn(self.call_node(node, shard, CompleteFetch(ticket))));
                 None
             }
         }

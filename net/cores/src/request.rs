@@ -93,7 +93,7 @@ pub struct FetchedPart {
 
 /// Ends the wait of a fetch: its client has what it waits for.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct Hurry(pub Ticket);
+pub struct CompleteFetch(pub Ticket);
 
 /// Asks for offsets by time, or by one of Kafka's special times: partition, leader epoch as in [`FetchPart`], time.
 /// Answered with the first offset of that time or later and its timestamp, −1 where there is none.
@@ -292,7 +292,7 @@ requests! {
     // Of a partition's owner.
     Append(Append) -> AppendsDone, by append;
     Fetch(Fetch) -> Vec<Result<FetchedPart>>, by fetch;
-    Hurry(Hurry) -> (), by hurry;
+    CompleteFetch(CompleteFetch) -> (), by complete_fetch;
     OffsetsByTime(OffsetsByTime) -> Vec<Result<(Option<Offset>, UnixMillis)>>, by offsets_by_time;
     EpochEnds(EpochEnds) -> Vec<Result<Option<(u32, Offset)>>>, by epoch_ends;
     DeleteRecords(DeleteRecords) -> Vec<Result<Offset>>, by delete_records;

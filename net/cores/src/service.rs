@@ -94,7 +94,7 @@ impl<B: IoBackend> ShardService<B> {
     pub(crate) fn close(&self) {
         self.appends.close();
         self.ahead.clear();
-        self.fetches.borrow().values().for_each(|fetch| fetch.hurry());
+        self.fetches.borrow().values().for_each(|fetch| fetch.complete());
     }
 
     /// A partition whose leader's epoch is the one that the asker knows, if it knows one (KIP-320).

@@ -2,7 +2,7 @@
 
 use crate::nodes::is_passing;
 use crate::queue::{Acknowledge, Acquire, AcquiredRecords, QueueStatus};
-use crate::request::{Hurry, Request};
+use crate::request::{CompleteFetch, Request};
 use crate::router::Router;
 use flumen_engine::metadata::MetadataView;
 use flumen_engine::shares::{Holder, Share};
@@ -141,7 +141,7 @@ impl<B: IoBackend> Router<B> {
         }
         tickets
             .into_iter()
-            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.call(shard, Hurry(ticket)))));
+            .for_each(|(shard, ticket)| drop(self.backend().spawn(self.call(shard, CompleteFetch(ticket)))));
     }
 
     /// How a share group stands in partitions, wherever they are led.

@@ -80,7 +80,7 @@ pub(crate) fn what_direct_files_cannot_do_is_refused<M: Machine>(fixture: Fixtur
         let file = backend.open(&path, Access::WRITE).await.unwrap();
         let (unaligned, buf) = file.write_at(filled(&backend, 1, 1), 512, Durability::Volatile).await;
         assert_eq!(unaligned.unwrap_err().kind(), ErrorKind::InvalidInput);
-        let (not_durable, buf) = file.write_at(buf, 0, Durability::Unhurried).await;
+        let (not_durable, buf) = file.write_at(buf, 0, Durability::Background).await;
         assert_eq!(not_durable.unwrap_err().kind(), ErrorKind::InvalidInput);
         for (position, len) in [(1, BLOCK_BYTES), (0, 100), (0, 0)] {
             let read = file.read_at(position, len).await;
@@ -142,7 +142,7 @@ pub(crate) fn concurrent_writes_all_land<M: Machine>(fixture: Fixture<M>) {
         let writes: Vec<_> = (0..64u8)
             .map(|n| {
                 let (file, buf) = (file.clone(), filled(&backend, 1, n));
-                let ways = [Durability::Durable, Durability::Unhurried, Durability::Volatile];
+                let ways = [Durability::Durable, Durability::Background, Durability::Volatile];
                 let durability = ways[usize::from(n % 3)];
                 backend.spawn(async move { write(&file, buf, u64::from(n), durability).await })
             })

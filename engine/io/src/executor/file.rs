@@ -64,12 +64,12 @@ impl CoreFile {
     }
 
     async fn write(&self, buf: CoreBuf, position: u64, durability: Durability) -> (io::Result<()>, CoreBuf) {
-        let is_hurried = durability == Durability::Durable;
+        let is_urgent = durability == Durability::Durable;
         let at_once = durability.is_durable() && self.0.dsync.get() == DsyncMethod::ODsync;
         let mut flags = if at_once { libc::RWF_DSYNC } else { 0 };
         let mut transfer = self.transfer(buf, position);
         while !transfer.is_done() {
-            let (written, back) = self.0.core.write(transfer, flags, is_hurried).await;
+            let (written, back) = self.0.core.write(transfer, flags, is_urgent).await;
             transfer = back;
             match written {
                 Ok(0) => {
@@ -87,7 +87,7 @@ impl CoreFile {
             }
         }
         let flushes = durability.is_durable() && flags == 0;
-        let flushed = if flushes { self.0.core.sync_data(&self.0.file, is_hurried).await } else { Ok(()) };
+        let flushed = if flushes { self.0.core.sync_data(&self.0.file, is_urgent).await } else { Ok(()) };
         (flushed, transfer.buf)
     }
 

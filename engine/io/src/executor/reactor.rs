@@ -55,8 +55,8 @@ impl Reactor {
     /// Whether somebody waits for a durable write.
     pub(super) fn is_any_awaited(&self) -> bool {
         match self {
-            Reactor::Ring(ring) => ring.is_any_awaited(),
-            Reactor::Plain(poller) => poller.is_any_awaited(),
+            Reactor::Ring(ring) => ring.has_urgent_write(),
+            Reactor::Plain(poller) => poller.has_urgent_write(),
         }
     }
 
@@ -131,13 +131,13 @@ impl Core {
         &self,
         transfer: Transfer,
         flags: i32,
-        is_hurried: bool,
+        is_urgent: bool,
     ) -> (io::Result<usize>, Transfer) {
         match &self.reactor {
             // Without flags the kernel needs no worker on this CPU: only the flush behind it does.
-            Reactor::Ring(ring) => ring.write(transfer, flags, is_hurried && flags != 0).await,
-            Reactor::Plain(poller) if is_hurried => {
-                poller.hurried(move || plain_backend::write(transfer, flags)).await
+            Reactor::Ring(ring) => ring.write(transfer, flags, is_urgent && flags != 0).await,
+            Reactor::Plain(poller) if is_urgent => {
+                poller.run_urgent(move || plain_backend::write(transfer, flags)).await
             }
             Reactor::Plain(_) => self.helper.call(move || plain_backend::write(transfer, flags)).await,
         }
@@ -152,11 +152,11 @@ impl Core {
     }
 
     /// Makes a file's data durable.
-    pub(super) async fn sync_data(&self, file: &Arc<File>, is_hurried: bool) -> io::Result<()> {
+    pub(super) async fn sync_data(&self, file: &Arc<File>, is_urgent: bool) -> io::Result<()> {
         let file = Arc::clone(file);
         match &self.reactor {
-            Reactor::Ring(ring) => ring.sync_data(file, is_hurried).await.0.map(drop),
-            Reactor::Plain(poller) if is_hurried => poller.hurried(move || file.sync_data()).await,
+            Reactor::Ring(ring) => ring.sync_data(file, is_urgent).await.0.map(drop),
+            Reactor::Plain(poller) if is_urgent => poller.run_urgent(move || file.sync_data()).await,
             Reactor::Plain(_) => self.helper.call(move || file.sync_data()).await,
         }
     }

@@ -71,7 +71,7 @@ fn the_end_of_a_core_drops_its_tasks_and_waits_for_writes() {
         for block in 0..32 {
             let mut buf = backend.buf(BLOCK_BYTES);
             buf.bytes_mut().fill(7);
-            let durability = if block % 2 == 0 { Durability::Durable } else { Durability::Unhurried };
+            let durability = if block % 2 == 0 { Durability::Durable } else { Durability::Background };
             let write = opened.write_at(buf, block * BLOCK_BYTES as u64, durability);
             crate::contract::poll_once_and_drop(write).await;
         }

@@ -47,7 +47,7 @@ pub(crate) struct Poller {
     events: RefCell<Box<[libc::epoll_event; EVENTS]>>,
     watched: RefCell<Slab<Watched>>,
     writer: Helper,
-    awaited: Cell<usize>,
+    urgent: Cell<usize>,
 }
 
 impl Poller {
@@ -64,7 +64,7 @@ impl Poller {
             events: RefCell::new(Box::new([NO_EVENT; EVENTS])),
             watched: RefCell::default(),
             writer,
-            awaited: Cell::new(0),
+            urgent: Cell::new(0),
         };
         // Nobody reads the event: each count is an edge of its own.
         poller.control(libc::EPOLL_CTL_ADD, event, libc::EPOLLIN, WOKEN)?;
@@ -171,14 +171,14 @@ impl Poller {
     }
 
     /// Whether somebody waits for a durable write.
-    pub(crate) fn is_any_awaited(&self) -> bool {
-        self.awaited.get() > 0
+    pub(crate) fn has_urgent_write(&self) -> bool {
+        self.urgent.get() > 0
     }
 
     /// Runs a call that somebody waits for, behind nothing but its like.
-    pub(crate) async fn hurried<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
-        self.awaited.set(self.awaited.get() + 1);
-        let _over = OnDrop::new(|| self.awaited.set(self.awaited.get() - 1));
+    pub(crate) async fn run_urgent<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
+        self.urgent.set(self.urgent.get() + 1);
+        let _over = OnDrop::new(|| self.urgent.set(self.urgent.get() - 1));
         self.writer.call(call).await
     }
 

@@ -20,8 +20,8 @@ const HERE: Fd = Fd(libc::AT_FDCWD);
 /// `IOPRIO_CLASS_IDLE`, which needs no right.
 const IDLE_CLASS: u16 = 3 << 13;
 
-fn kind(is_hurried: bool) -> Kind {
-    if is_hurried { Kind::Awaited } else { Kind::Plain }
+fn kind(is_urgent: bool) -> Kind {
+    if is_urgent { Kind::Urgent } else { Kind::Plain }
 }
 
 fn name(path: &Path) -> io::Result<CString> {
@@ -34,14 +34,14 @@ impl Ring {
         self: &Rc<Self>,
         mut transfer: Transfer,
         flags: i32,
-        is_hurried: bool,
+        is_urgent: bool,
     ) -> Operation<Transfer> {
         let (fd, position) = (Fd(transfer.file.as_raw_fd()), transfer.at());
         let next = transfer.next();
         let entry = opcode::Write::new(fd, next.as_ptr(), next.len() as u32).offset(position).rw_flags(flags);
         // SAFETY: the transfer owns file and buffer. The buffer's memory stays where it is, and is nobody else's while
         // the operation has it.
-        unsafe { self.begin(entry.build(), transfer, kind(is_hurried)) }
+        unsafe { self.begin(entry.build(), transfer, kind(is_urgent)) }
     }
 
     /// Reads into what is left of the buffer, or a part of it.
@@ -55,10 +55,10 @@ impl Ring {
     }
 
     /// Makes the data of a file durable.
-    pub(crate) fn sync_data(self: &Rc<Self>, file: Arc<File>, is_hurried: bool) -> Operation<Arc<File>> {
+    pub(crate) fn sync_data(self: &Rc<Self>, file: Arc<File>, is_urgent: bool) -> Operation<Arc<File>> {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
         // SAFETY: points to nothing, and the descriptor goes along.
-        unsafe { self.begin(entry, file, kind(is_hurried)) }
+        unsafe { self.begin(entry, file, kind(is_urgent)) }
     }
 
     /// Makes a file or a directory durable.

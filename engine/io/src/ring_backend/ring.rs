@@ -84,8 +84,8 @@ impl Ring {
     }
 
     /// Whether somebody waits for a durable write.
-    pub(crate) fn is_any_awaited(&self) -> bool {
-        self.slots.is_any_awaited()
+    pub(crate) fn has_urgent_write(&self) -> bool {
+        self.slots.has_urgent_write()
     }
 
     /// How often the kernel was entered.

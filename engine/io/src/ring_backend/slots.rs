@@ -14,7 +14,7 @@ pub(super) enum Kind {
     Plain,
     /// The same, and somebody waits for it to be durable: the core must not spin meanwhile, for a worker on this CPU
     /// finishes it.
-    Awaited,
+    Urgent,
     /// May never end by itself: a dropped wait cancels it.
     Endless,
 }
@@ -36,21 +36,21 @@ struct Slot {
 #[derive(Default)]
 pub(super) struct Slots {
     slots: RefCell<Slab<Slot>>,
-    awaited: Cell<usize>,
+    urgent: Cell<usize>,
 }
 
 impl Slots {
     /// A place for an operation: the kernel's answer will name it.
     pub(super) fn begin(&self, kind: Kind) -> usize {
-        if kind == Kind::Awaited {
-            self.awaited.set(self.awaited.get() + 1);
+        if kind == Kind::Urgent {
+            self.urgent.set(self.urgent.get() + 1);
         }
         self.slots.borrow_mut().insert(Slot { state: State::Waiting(None), kind })
     }
 
     /// Whether somebody waits for a durable write.
-    pub(super) fn is_any_awaited(&self) -> bool {
-        self.awaited.get() > 0
+    pub(super) fn has_urgent_write(&self) -> bool {
+        self.urgent.get() > 0
     }
 
     /// Whether the kernel still has something to answer.
@@ -68,8 +68,8 @@ impl Slots {
     pub(super) fn complete(&self, key: usize, result: i32) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[key];
-        if slot.kind == Kind::Awaited {
-            self.awaited.set(self.awaited.get() - 1);
+        if slot.kind == Kind::Urgent {
+            self.urgent.set(self.urgent.get() - 1);
         }
         match mem::replace(&mut slot.state, State::Completed(result)) {
             State::Waiting(waker) => {
@@ -186,13 +186,13 @@ mod tests {
             }
         }
         let slots = Rc::new(Slots::default());
-        let (inner, buffer, at) = begun(&slots, Kind::Awaited);
+        let (inner, buffer, at) = begun(&slots, Kind::Urgent);
         let outer = slots.begin(Kind::Plain);
         slots.abandon(outer, Box::new(Holder(Rc::clone(&slots), Some((inner, buffer)))));
         slots.complete(outer, 0);
-        assert!(slots.is_any_awaited() && slots.is_any_open());
+        assert!(slots.has_urgent_write() && slots.is_any_open());
         kernel_writes(at);
         slots.complete(inner, 0);
-        assert!(!slots.is_any_awaited() && !slots.is_any_open());
+        assert!(!slots.has_urgent_write() && !slots.is_any_open());
     }
 }

@@ -62,7 +62,7 @@ pub(super) struct State {
     /// When the device got the write that it has not done yet.
     writing_since: Option<Mono>,
     /// Somebody waits for what is queued to be durable.
-    hurried: bool,
+    expedited: bool,
     /// Something was written since the last mark.
     unmarked: bool,
     running: bool,
@@ -123,7 +123,7 @@ impl<H: IoBackend> Journal<H> {
             waker: None,
             writing: false,
             writing_since: None,
-            hurried: false,
+            expedited: false,
             unmarked: false,
             running: false,
             closing: false,
@@ -169,8 +169,8 @@ impl<H: IoBackend> Journal<H> {
     }
 
     /// Somebody waits for what was appended so far. Without that a write is durable too, and may take its time.
-    pub fn hurry(&self) {
-        self.state.borrow_mut().hurried = true;
+    pub fn expedite(&self) {
+        self.state.borrow_mut().expedited = true;
     }
 
     /// Whether there is room for an append of this many bytes ([`frame_bytes`](frame::frame_bytes) of its
@@ -288,7 +288,7 @@ impl<H: IoBackend> Journal<H> {
     fn build(&self, scratch: &mut Scratch, mark: bool) -> Option<PreparedWrite<H::Buf>> {
         scratch.frames.clear();
         let taken = self.take(scratch, mark)?;
-        let durability = self.state.borrow_mut().take_hurry();
+        let durability = self.state.borrow_mut().take_durability();
         if mark {
             scratch.frames.push(write_builder::internal_frame(FrameKind::Mark));
         }
@@ -452,9 +452,9 @@ impl State {
     }
 
     /// How the write must go that has just taken from the queue. Who waits may wait for what is left there.
-    pub(super) fn take_hurry(&mut self) -> Durability {
-        let durability = if self.hurried { Durability::Durable } else { Durability::Unhurried };
-        self.hurried &= !self.queue.is_empty();
+    pub(super) fn take_durability(&mut self) -> Durability {
+        let durability = if self.expedited { Durability::Durable } else { Durability::Background };
+        self.expedited &= !self.queue.is_empty();
         durability
     }
 

@@ -205,7 +205,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         while let Some(append) = bypass.release(log.raft_group()) {
             self.queue(append);
-            self.journal.hurry();
+            self.journal.expedite();
         }
         self.close_journal_when_free();
     }

@@ -2,7 +2,7 @@
 //! keeps them. Only partitions that have moved are read again.
 
 use super::ShardService;
-use crate::request::{Fetch, FetchPart, FetchedPart, Hurry};
+use crate::request::{CompleteFetch, Fetch, FetchPart, FetchedPart};
 use bytes::Bytes;
 use flumen_engine::{Partition, TailRead, Watcher};
 use flumen_io::IoBackend;
@@ -72,18 +72,18 @@ pub(super) struct Waiting {
     /// The parts that have moved.
     moved: RefCell<BTreeSet<usize>>,
     /// It shall answer with what it has.
-    hurried: Cell<bool>,
+    must_complete: Cell<bool>,
     wake: Notify,
 }
 
 impl Waiting {
-    pub(super) fn hurry(&self) {
-        self.hurried.set(true);
+    pub(super) fn complete(&self) {
+        self.must_complete.set(true);
         self.wake.notify_one();
     }
 
-    pub(super) fn is_hurried(&self) -> bool {
-        self.hurried.get()
+    pub(super) fn must_complete(&self) -> bool {
+        self.must_complete.get()
     }
 
     /// Waits until something has moved, or it is hurried.
@@ -114,7 +114,7 @@ impl<B: IoBackend> ShardService<B> {
             let parts = vec![Ok(FetchedPart::default()); all.len()];
             let mut found = Found { request, parts, bytes: 0, refused: 0, cut: 0, reported: 0 };
             self.read_parts(&mut found, &all).await;
-            if !found.request.wait.is_zero() && !self.is_enough(&mut found) && !waiting.hurried.get() {
+            if !found.request.wait.is_zero() && !self.is_enough(&mut found) && !waiting.must_complete.get() {
                 self.wait_for_more(&mut found, &waiting).await;
             }
             self.fetches.borrow_mut().remove(&ticket);
@@ -154,7 +154,7 @@ impl<B: IoBackend> ShardService<B> {
             let is_enough = self.is_enough(found);
             let left = began.plus(found.wait()).since(backend.now());
             if is_enough
-                || waiting.hurried.get()
+                || waiting.must_complete.get()
                 || left.is_zero()
                 || timeout(backend, left, waiting.wake.notified()).await.is_err()
             {
@@ -164,9 +164,12 @@ impl<B: IoBackend> ShardService<B> {
         watched.into_iter().for_each(|(partition, watch)| partition.unwatch(watch));
     }
 
-    pub(crate) fn hurry(self: Rc<Self>, Hurry(ticket): Hurry) -> impl Future<Output = Result<()>> + 'static {
+    pub(crate) fn complete_fetch(
+        self: Rc<Self>,
+        CompleteFetch(ticket): CompleteFetch,
+    ) -> impl Future<Output = Result<()>> + 'static {
         if let Some(fetch) = self.fetches.borrow().get(&ticket) {
-            fetch.hurry();
+            fetch.complete();
         }
         ready(Ok(()))
     }

@@ -76,9 +76,9 @@ impl<B: IoBackend> ShardService<B> {
         let backend = self.shard.backend();
         let until = backend.now().plus(request.wait);
         // Whoever is gone must get nothing: it would be lent to nobody.
-        while !waiting.is_hurried() {
+        while !waiting.must_complete() {
             let (found, look_again) = self.look(manner, request).await;
-            if waiting.is_hurried() {
+            if waiting.must_complete() {
                 for acquired in found.acquired.iter().filter(|acquired| !acquired.acquired.is_empty()) {
                     self.shard
                         .leave_queue(&self.partition(acquired.raft_group, None)?, request.holder.connection)

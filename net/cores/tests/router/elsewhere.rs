@@ -122,7 +122,7 @@ fn only_whoever_was_asked_answers_and_only_what_was_asked() {
         assert_eq!(asked.await, Ok(vec![Ok(3)]));
         assert!(node.router.receive_response(THERE, epochs).is_err(), "nobody waits for it any more");
         let asked = ask();
-        node.router.receive_response(THERE, there.response(AnyResponse::Hurry(()))).unwrap();
+        node.router.receive_response(THERE, there.response(AnyResponse::CompleteFetch(()))).unwrap();
         let refused: Result<_> = asked.await;
         assert_eq!(refused.unwrap_err().code, Code::InvalidRequest);
     });

@@ -33,7 +33,7 @@ pub(super) async fn write<B: IoBackend>(backend: &B, data: &Path, bytes: &[u8]) 
     let mut buf = backend.buf(bytes.len().next_multiple_of(BLOCK_BYTES));
     buf.bytes_mut()[..bytes.len()].copy_from_slice(bytes);
     let file = backend.open(&temporary, Access::DURABLE).await?;
-    file.write_at(buf, 0, Durability::Unhurried).await.0?;
+    file.write_at(buf, 0, Durability::Background).await.0?;
     backend.rename(&temporary, &data.join(NAME)).await?;
     backend.sync_dir(data).await
 }

@@ -50,13 +50,13 @@ fn appends_gather_while_a_write_is_in_flight_and_go_together() {
 #[test]
 fn who_waits_hurries_each_write_until_the_one_that_takes_the_last_of_the_queue() {
     with_journal(|_, journal, _, _writer| async move {
-        let hurry = || journal.state.borrow_mut().take_hurry();
+        let expedite = || journal.state.borrow_mut().take_durability();
         journal.append([frame(1)]);
-        assert_eq!(hurry(), Durability::Unhurried);
-        journal.hurry();
-        assert_eq!([hurry(), hurry()], [Durability::Durable; 2], "the append is still there");
+        assert_eq!(expedite(), Durability::Background);
+        journal.expedite();
+        assert_eq!([expedite(), expedite()], [Durability::Durable; 2], "the append is still there");
         journal.state.borrow_mut().queue.take(0, 8192, 8192, &mut Vec::new());
-        assert_eq!([hurry(), hurry()], [Durability::Durable, Durability::Unhurried]);
+        assert_eq!([expedite(), expedite()], [Durability::Durable, Durability::Background]);
     });
 }
 
