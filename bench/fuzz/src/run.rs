@@ -35,7 +35,7 @@ pub fn replay(target: &'static Target) -> io::Result<u64> {
 /// The corpus cannot be read.
 pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64> {
     let corpus: Vec<Vec<u8>> = corpus::load(target.name)?.into_iter().map(|(_, input)| input).collect();
-    let mut chance = Chance::new(seed, target.name);
+    let mut rng = Chance::new(seed, target.name);
     let start = Instant::now();
     let mut inputs = 0;
     let goes_on = |inputs: u64| match until {
@@ -43,9 +43,9 @@ pub fn fuzz(target: &'static Target, seed: u64, until: Until) -> io::Result<u64>
         Until::Time(max) => start.elapsed() < max,
     };
     while goes_on(inputs) {
-        let mut input = mutated(&corpus, &mut chance);
+        let mut input = mutated(&corpus, &mut rng);
         // Now and then a checksum stays wrong.
-        if !chance.once_in(8) {
+        if !rng.once_in(8) {
             (target.mend)(&mut input);
         }
         watch(target, &input);

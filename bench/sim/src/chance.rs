@@ -8,10 +8,10 @@ pub struct Chance(u64);
 impl Chance {
     /// The stream of a seed and a salt.
     pub fn of(seed: u64, salt: u64) -> Chance {
-        let mut chance =
+        let mut rng =
             Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt.wrapping_mul(0xd134_2543_de82_ef95));
-        chance.next();
-        chance
+        rng.next();
+        rng
     }
 
     /// 64 bits.
@@ -58,8 +58,8 @@ mod tests {
     #[test]
     fn streams_of_one_seed_have_nothing_to_do_with_each_other_and_repeat() {
         let draw = |salt| {
-            let mut chance = Chance::of(7, salt);
-            (0..8).map(|_| chance.below(1_000_000)).collect::<Vec<_>>()
+            let mut rng = Chance::of(7, salt);
+            (0..8).map(|_| rng.below(1_000_000)).collect::<Vec<_>>()
         };
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
@@ -67,11 +67,11 @@ mod tests {
 
     #[test]
     fn draws_stay_in_their_bounds() {
-        let mut chance = Chance::of(1, 1);
+        let mut rng = Chance::of(1, 1);
         for _ in 0..10_000 {
-            assert!((5..=9).contains(&chance.between(5, 9)));
-            assert!((10..=60_000).contains(&chance.skewed(10, 60_000)));
-            assert_eq!(chance.below(0), 0);
+            assert!((5..=9).contains(&rng.between(5, 9)));
+            assert!((10..=60_000).contains(&rng.skewed(10, 60_000)));
+            assert_eq!(rng.below(0), 0);
         }
     }
 }

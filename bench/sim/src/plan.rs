@@ -89,14 +89,14 @@ pub struct Plan {
 impl Plan {
     /// The plan of a seed.
     pub fn of(seed: u64, scenario: &'static Scenario, steps: u64) -> Plan {
-        let mut chance = Chance::of(seed, 0x91a);
-        let (cores, shards) = [(1, 1), (2, 2), (1, 2), (2, 2), (1, 1), (2, 3)][chance.below(6) as usize];
+        let mut rng = Chance::of(seed, 0x91a);
+        let (cores, shards) = [(1, 1), (2, 2), (1, 2), (2, 2), (1, 1), (2, 3)][rng.below(6) as usize];
         let torn = scenario.name == "torn";
         // Every life begins a file of its journals: with many of them the ring goes round, whatever is written.
-        let incarnations = match chance.below(2) {
-            0 => chance.between(9, 20),
-            _ if torn => chance.between(6, 10),
-            _ => chance.between(3, 7),
+        let incarnations = match rng.below(2) {
+            0 => rng.between(9, 20),
+            _ if torn => rng.between(6, 10),
+            _ => rng.between(3, 7),
         };
         Plan {
             seed,
@@ -108,9 +108,9 @@ impl Plan {
             clients: CLIENTS.to_vec(),
             faults: scenario.faults.iter().copied().collect(),
             // With the most, journals go round several times: only then checkpoints are all that is left of old frames.
-            large: [0, 3, 16, 40][chance.below(4) as usize],
+            large: [0, 3, 16, 40][rng.below(4) as usize],
             polls_max: if torn { 4_000 } else { 30_000 },
-            journal_bytes: if chance.one_in(1, 8) { JOURNAL_BYTES_MIN } else { JOURNAL_BYTES_SMALL },
+            journal_bytes: if rng.one_in(1, 8) { JOURNAL_BYTES_MIN } else { JOURNAL_BYTES_SMALL },
         }
     }
 

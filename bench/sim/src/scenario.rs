@@ -135,8 +135,8 @@ pub const SCENARIOS: &[Scenario] = &[
 impl Scenario {
     /// The scenario that a seed draws.
     pub fn drawn(seed: u64) -> &'static Scenario {
-        let mut chance = Chance::of(seed, 0x5ce);
-        chance.pick(SCENARIOS).expect("there are scenarios")
+        let mut rng = Chance::of(seed, 0x5ce);
+        rng.pick(SCENARIOS).expect("there are scenarios")
     }
 }
 

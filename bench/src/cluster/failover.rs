@@ -27,7 +27,7 @@ pub(crate) struct Failover {
     stage: Arc<Stage>,
     members: Arc<dyn Members>,
     about: String,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl Failover {
@@ -35,13 +35,13 @@ impl Failover {
         let about = format!(
             "kill -9 of a node that leads a third of {PARTITIONS} partitions under load, until each of those acks again"
         );
-        Failover { stage: stage.clone(), members: members.clone(), about, chance: Chance::new(1) }
+        Failover { stage: stage.clone(), members: members.clone(), about, rng: Chance::new(1) }
     }
 
     fn fail_over(&mut self, dir: &Path, calm: Duration) -> Result<Sample> {
-        let (scene, mut conductor) = set_up(dir, (&self.members, Origin::Formed), SCRIPT, &mut self.chance)?;
-        let load = begin_load(&scene, self.chance.fork())?;
-        let partition = self.chance.below(scene.places.len());
+        let (scene, mut conductor) = set_up(dir, (&self.members, Origin::Formed), SCRIPT, &mut self.rng)?;
+        let load = begin_load(&scene, self.rng.fork())?;
+        let partition = self.rng.below(scene.places.len());
         let killed = kill_leader(&mut conductor, &scene, partition, calm);
         scene.phase.send_replace(Phase::Over);
         wait_for(load, &mut conductor)?;

@@ -118,7 +118,7 @@ pub(super) struct Conductor {
     pub(super) fleet: Fleet,
     pub(super) ways: Ways,
     pub(super) scene: Arc<Scene>,
-    pub(super) chance: Chance,
+    pub(super) rng: Chance,
     /// The disk that can be filled, below one of the nodes; it has to outlive them.
     pub(super) disk: Option<SmallDisk>,
 }
@@ -126,7 +126,7 @@ pub(super) struct Conductor {
 impl Conductor {
     /// One fault: how long writes stopped, and everything as before at the end.
     pub(super) fn round(&mut self, fault: Fault, calm: Duration) -> Result<Round> {
-        let before = self.chance.between(calm / 4, calm);
+        let before = self.rng.between(calm / 4, calm);
         self.wait(before)?;
         self.scene.pauses().take_longest();
         let at_ms = self.scene.now();
@@ -138,12 +138,12 @@ impl Conductor {
     }
 
     fn strike(&mut self, fault: Fault) -> Result<String> {
-        let partition = self.chance.below(self.scene.places.len());
+        let partition = self.rng.below(self.scene.places.len());
         let leader = self.scene.leader(partition).unwrap_or(0);
-        let other = (leader + 1 + self.chance.below(NODES - 1)) % NODES;
+        let other = (leader + 1 + self.rng.below(NODES - 1)) % NODES;
         let third = (0..NODES).find(|node| ![leader, other].contains(node)).expect("there are three");
         let leads = format!("node {}, which led {}", leader + 1, self.scene.places[partition].name());
-        let short = self.chance.between(Duration::from_millis(50), Duration::from_secs(3));
+        let short = self.rng.between(Duration::from_millis(50), Duration::from_secs(3));
         let long = short + LONGER_THAN_AN_ELECTION;
         match fault {
             Fault::KillLeader => self.kill(&[leader], short, &leads),
@@ -216,7 +216,7 @@ impl Conductor {
     }
 
     fn roll(&mut self) -> Result<String> {
-        for node in self.chance.shuffled((0..NODES).collect()) {
+        for node in self.rng.shuffled((0..NODES).collect()) {
             self.scene.log_action(format!("SIGTERM for node {}", node + 1));
             self.fleet.end(&[node])?;
             self.start(&[node])?;
@@ -243,7 +243,7 @@ impl Conductor {
         self.scene.log_action(format!("the disk of node {} is full", node + 1));
         disk.fill()?;
         let since = self.scene.now();
-        let is_killed = self.chance.below(2) == 0;
+        let is_killed = self.rng.below(2) == 0;
         if is_killed {
             self.scene.log_action(format!("kill -9 of node {}", node + 1));
             self.fleet.kill(node)?;

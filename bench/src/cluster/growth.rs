@@ -114,7 +114,7 @@ impl Conductor {
 
     fn any_machine(&mut self) -> usize {
         let running = self.fleet.running();
-        running[self.chance.below(running.len())]
+        running[self.rng.below(running.len())]
     }
 
     /// A machine that three others can do without, and its number.

@@ -27,15 +27,15 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 const SEGMENT_BYTES: &str = "1048576";
 
 /// Runs all clients until the run is over.
-pub(super) fn run(scene: &Arc<Scene>, chance: Chance) -> Result<()> {
+pub(super) fn run(scene: &Arc<Scene>, rng: Chance) -> Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| failed("no runtime for the clients", error))?;
-    let played = LocalSet::new().block_on(&runtime, play(scene, chance));
+    let played = LocalSet::new().block_on(&runtime, play(scene, rng));
     scene.phase.send_replace(Phase::Over);
     played
 }
 
-async fn play(scene: &Arc<Scene>, mut chance: Chance) -> Result<()> {
+async fn play(scene: &Arc<Scene>, mut rng: Chance) -> Result<()> {
     let mut followers = JoinSet::new();
     for node in 0..scene.nodes.len() {
         followers.spawn_local(routes::follow(scene.clone(), node));
@@ -48,17 +48,17 @@ async fn play(scene: &Arc<Scene>, mut chance: Chance) -> Result<()> {
     let (mut writers, mut readers) = (JoinSet::new(), JoinSet::new());
     for partition in 0..scene.places.len() {
         for _ in 0..scene.script.writers {
-            writers.spawn_local(writer::write(scene.clone(), partition, chance.fork()));
+            writers.spawn_local(writer::write(scene.clone(), partition, rng.fork()));
         }
         for _ in 0..scene.script.native_writers {
-            writers.spawn_local(native::write(scene.clone(), partition, chance.fork()));
+            writers.spawn_local(native::write(scene.clone(), partition, rng.fork()));
         }
         readers.spawn_local(reader::read(scene.clone(), partition, Reader::Tail));
     }
     if has_natives {
-        readers.spawn_local(native::read(scene.clone(), chance.fork()));
+        readers.spawn_local(native::read(scene.clone(), rng.fork()));
     }
-    writers.spawn_local(offsets::commit_loop(scene.clone(), chance.fork()));
+    writers.spawn_local(offsets::commit_loop(scene.clone(), rng.fork()));
     // Whoever fails meanwhile ends the run.
     let mut phase = scene.phase.subscribe();
     tokio::select! {
@@ -73,7 +73,7 @@ async fn play(scene: &Arc<Scene>, mut chance: Chance) -> Result<()> {
     let each = 0..scene.places.len();
     let fresh = each.clone().map(|partition| reader::read(scene.clone(), partition, Reader::Fresh));
     finish(scene, all(fresh), "readers behind the load do not come to the end").await?;
-    let seals = each.map(|partition| writer::seal(scene.clone(), partition, chance.fork()));
+    let seals = each.map(|partition| writer::seal(scene.clone(), partition, rng.fork()));
     finish(scene, all(seals), "the last records are not acked").await
 }
 

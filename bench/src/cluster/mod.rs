@@ -126,9 +126,9 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     let dir = ScratchDir::create(&common.dir)?;
     let progress = Progress::new(1, common.rounds.into(), common.json_only);
     progress.line(&format!("seed {seed}: the nodes are in {}", dir.path().display()));
-    let mut chance = Chance::new(seed);
+    let mut rng = Chance::new(seed);
     let mut report = Report::new(common, seed);
-    let disk = small_disk(dir.path(), &mut faults, &mut chance).unwrap_or_else(|why| {
+    let disk = small_disk(dir.path(), &mut faults, &mut rng).unwrap_or_else(|why| {
         let text = format!("left out: {}: {}", Fault::Fill.name(), why.message);
         progress.line(&text);
         report.left_out.push(text);
@@ -137,9 +137,9 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
     if faults.is_empty() {
         return Err(Error::new(Code::Unsupported, format!("nothing to do: {}", report.left_out.join(", "))));
     }
-    let (scene, mut conductor) = set_up(dir.path(), (members, origin), SCRIPT, &mut chance)?;
+    let (scene, mut conductor) = set_up(dir.path(), (members, origin), SCRIPT, &mut rng)?;
     conductor.disk = disk;
-    let load = begin_load(&scene, chance.fork())?;
+    let load = begin_load(&scene, rng.fork())?;
     let played = play(&mut conductor, &faults, common, &progress, &mut report);
     progress.says("reading everything".to_owned());
     // After a failure nobody goes on; else everything is written, and read twice.
@@ -165,8 +165,8 @@ pub fn run(common: &Common, seed: u64, origin: Origin<'_>, members: &Arc<dyn Mem
 }
 
 /// A disk for one of the nodes when one shall be filled; where none can be had, that fault is left out.
-fn small_disk(dir: &Path, faults: &mut Vec<Fault>, chance: &mut Chance) -> Result<Option<SmallDisk>> {
-    let node = chance.below(NODES);
+fn small_disk(dir: &Path, faults: &mut Vec<Fault>, rng: &mut Chance) -> Result<Option<SmallDisk>> {
+    let node = rng.below(NODES);
     if !faults.contains(&Fault::Fill) {
         return Ok(None);
     }
@@ -179,7 +179,7 @@ fn set_up(
     dir: &Path,
     (members, origin): (&Arc<dyn Members>, Origin<'_>),
     script: Script,
-    chance: &mut Chance,
+    rng: &mut Chance,
 ) -> Result<(Arc<Scene>, Conductor)> {
     let earlier = if let Origin::Earlier(file) = origin { Some(releases::program(file)?) } else { None };
     let (mut all, formed) = match origin {
@@ -190,16 +190,16 @@ fn set_up(
     let (nodes, natives) = all.iter().map(|member| (member.kafka, member.native)).unzip();
     let scene = Arc::new(Scene::new(nodes, natives, script));
     let fleet = Fleet::new(members.clone(), all, earlier.as_deref());
-    let mut conductor = Conductor { fleet, ways, scene: scene.clone(), chance: chance.fork(), disk: None };
+    let mut conductor = Conductor { fleet, ways, scene: scene.clone(), rng: rng.fork(), disk: None };
     conductor.start(&Vec::from_iter(0..formed.max(1)))?;
     Ok((scene, conductor))
 }
 
 /// Lets the clients begin, on a thread of their own.
-fn begin_load(scene: &Arc<Scene>, chance: Chance) -> Result<JoinHandle<Result<()>>> {
+fn begin_load(scene: &Arc<Scene>, rng: Chance) -> Result<JoinHandle<Result<()>>> {
     let scene = scene.clone();
     let clients = thread::Builder::new().name("clients".into());
-    clients.spawn(move || load::run(&scene, chance)).map_err(|e| failed("no thread for clients", e))
+    clients.spawn(move || load::run(&scene, rng)).map_err(|e| failed("no thread for clients", e))
 }
 
 /// All faults once in any order, then again, for as many rounds as are wanted.
@@ -215,7 +215,7 @@ fn play(
     let mut deck = vec![Fault::Join; conductor.scene.nodes.len() - conductor.fleet.running().len()];
     for round in 0..usize::from(common.rounds) {
         if deck.is_empty() {
-            deck = conductor.chance.shuffled(faults.to_vec());
+            deck = conductor.rng.shuffled(faults.to_vec());
         }
         let fault = deck.pop().expect("there is at least one fault");
         progress.part(round, round, fault.name());

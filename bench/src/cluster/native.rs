@@ -21,13 +21,13 @@ const OPEN_MAX: usize = 100;
 const BURST_MAX: usize = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-fn client(scene: &Scene, chance: &mut Chance) -> Client {
+fn client(scene: &Scene, rng: &mut Chance) -> Client {
     let servers = scene.natives.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let servers: Servers = servers.parse().expect("addresses are servers");
     // A node that says nothing is given up as soon as Kafka's writers do.
     let settings = Settings {
         request_timeout: Duration::from_secs(3),
-        seed: chance.below(usize::MAX) as u64,
+        seed: rng.below(usize::MAX) as u64,
         ..Settings::default()
     };
     Client::of_servers(servers, settings)
@@ -54,13 +54,13 @@ async fn knows(client: &Client, topic: &str) -> bool {
 }
 
 /// Writes to a partition until the load is over, as one producer after another.
-pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut chance: Chance) {
-    let client = client(&scene, &mut chance);
+pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
+    let client = client(&scene, &mut rng);
     while scene.is(Phase::Load) {
         match client.producer(ProducerSettings::default()) {
             Ok(producer) => {
-                let bursts = 50 + chance.below(500);
-                Writer::begin(&scene, partition, producer).run(bursts, &mut chance).await;
+                let bursts = 50 + rng.below(500);
+                Writer::begin(&scene, partition, producer).run(bursts, &mut rng).await;
             }
             Err(error) => {
                 return scene.report_anomaly(
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes so many bursts and waits for their acks; now and then it goes without waiting.
-    async fn run(mut self, mut bursts: usize, chance: &mut Chance) {
+    async fn run(mut self, mut bursts: usize, rng: &mut Chance) {
         let (mut next_burst, mut phase) = (Instant::now(), self.scene.phase.subscribe());
         loop {
             let has_more = bursts > 0 && self.scene.is(Phase::Load);
@@ -109,9 +109,9 @@ impl<'a> Writer<'a> {
                     }
                 }
                 () = sleep_until(next_burst), if has_capacity => {
-                    (0..1 + chance.below(BURST_MAX)).for_each(|_| self.send(chance));
+                    (0..1 + rng.below(BURST_MAX)).for_each(|_| self.send(rng));
                     bursts -= 1;
-                    if bursts == 0 && chance.below(2) == 0 {
+                    if bursts == 0 && rng.below(2) == 0 {
                         return;
                     }
                     next_burst = Instant::now() + self.scene.script.burst_every;
@@ -121,11 +121,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn send(&mut self, chance: &mut Chance) {
+    fn send(&mut self, rng: &mut Chance) {
         let (place, number) = (self.scene.places[self.partition], self.next_number);
         self.next_number += 1;
         self.scene.record(Event::Sent { writer: self.id, below: self.next_number });
-        let value = Mark { writer: self.id, number }.value(chance.below(200));
+        let value = Mark { writer: self.id, number }.value(rng.below(200));
         let record = NewRecord::to(place.topic).partition(place.number as u32).value(value);
         self.open.push_back((number, self.producer.send(record)));
     }
@@ -154,10 +154,10 @@ impl<'a> Writer<'a> {
 }
 
 /// Reads all partitions from their first records on, until all is written and read.
-pub(super) async fn read(scene: Arc<Scene>, mut chance: Chance) {
+pub(super) async fn read(scene: Arc<Scene>, mut rng: Chance) {
     let by = Reader::Subscriber;
     let settings = SubscriberSettings { out_of_range: OutOfRange::Error, ..SubscriberSettings::default() };
-    let mut subscriber = client(&scene, &mut chance).subscriber(settings).expect("the settings fit together");
+    let mut subscriber = client(&scene, &mut rng).subscriber(settings).expect("the settings fit together");
     scene.script.topics.iter().for_each(|(topic, _)| subscriber.add_topic(topic));
     while !is_at_end(&scene, by) {
         let record = tokio::select! {

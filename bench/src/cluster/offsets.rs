@@ -31,20 +31,20 @@ struct Member {
 }
 
 /// Commits and asks until the load is over.
-pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
+pub(super) async fn commit_loop(scene: Arc<Scene>, mut rng: Chance) {
     let mut member = Member { links: Links::new(&scene.nodes), scene: scene.clone(), coordinator: None };
     for partition in (0..scene.places.len()).cycle() {
         let position = scene.ledger().position(Reader::Tail, partition);
         scene.record(Event::Committing { partition, position });
         // The same again until it is kept: a position that was left in doubt could come true behind a later one.
-        while !member.commit(partition, position, &mut chance).await {
+        while !member.commit(partition, position, &mut rng).await {
             if !scene.is(Phase::Load) {
                 return;
             }
             sleep(RETRY_DELAY).await;
         }
         scene.record(Event::Committed { partition, position });
-        if let Some(returned) = member.fetch_committed(partition, &mut chance).await {
+        if let Some(returned) = member.fetch_committed(partition, &mut rng).await {
             scene.record(Event::OffsetFetched { partition, reported: returned });
         }
         let known = scene.ledger().end(partition);
@@ -59,8 +59,8 @@ pub(super) async fn commit_loop(scene: Arc<Scene>, mut chance: Chance) {
 }
 
 impl Member {
-    async fn commit(&mut self, partition: usize, position: u64, chance: &mut Chance) -> bool {
-        let Some(node) = self.find_coordinator(chance).await else { return false };
+    async fn commit(&mut self, partition: usize, position: u64, rng: &mut Chance) -> bool {
+        let Some(node) = self.find_coordinator(rng).await else { return false };
         let place = self.scene.places[partition];
         let part = OffsetCommitRequestPartition::default()
             .with_partition_index(place.number)
@@ -74,8 +74,8 @@ impl Member {
         self.keep_coordinator_if(returned == Some(0))
     }
 
-    async fn fetch_committed(&mut self, partition: usize, chance: &mut Chance) -> Option<u64> {
-        let node = self.find_coordinator(chance).await?;
+    async fn fetch_committed(&mut self, partition: usize, rng: &mut Chance) -> Option<u64> {
+        let node = self.find_coordinator(rng).await?;
         let place = self.scene.places[partition];
         let topic = OffsetFetchRequestTopic::default()
             .with_name(name(place))
@@ -106,9 +106,9 @@ impl Member {
     }
 
     /// The node that coordinates the group, by the word of any.
-    async fn find_coordinator(&mut self, chance: &mut Chance) -> Option<usize> {
+    async fn find_coordinator(&mut self, rng: &mut Chance) -> Option<usize> {
         if self.coordinator.is_none() {
-            let node = chance.below(self.scene.nodes.len());
+            let node = rng.below(self.scene.nodes.len());
             let request = FindCoordinatorRequest::default().with_key(GROUP);
             let response =
                 self.links.call::<FindCoordinatorResponse>(node, Api::FindCoordinator, &request).await;

@@ -45,7 +45,7 @@ impl Conductor {
     /// All nodes go from the earlier release to today's, one after the other. The first one goes back once, and while both
     /// releases are there any node is killed.
     pub(super) fn upgrade(&mut self, down: Duration) -> Result<String> {
-        let order = self.chance.shuffled((0..NODES).collect());
+        let order = self.rng.shuffled((0..NODES).collect());
         let [first, second, third] = order[..] else { unreachable!("there are three nodes") };
         for node in order {
             // After another such round.
@@ -54,7 +54,7 @@ impl Conductor {
         self.change(first, Release::Today)?;
         self.change(first, Release::Earlier)?;
         self.change(second, Release::Today)?;
-        let killed = self.chance.below(NODES);
+        let killed = self.rng.below(NODES);
         self.kill(&[killed], down, &format!("node {}", killed + 1))?;
         self.wait_until_all_is_well()?;
         self.change(first, Release::Today)?;

@@ -38,14 +38,14 @@ const OUT_OF_ORDER_SEQUENCE: i16 = 45;
 const DUPLICATE_SEQUENCE: i16 = 46;
 
 /// Writes to a partition until the load is over, as one producer after another.
-pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut chance: Chance) {
+pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
     let mut links = Links::new(&scene.nodes);
     while scene.is(Phase::Load) {
-        match new_producer(&scene, &mut links, chance.below(scene.nodes.len())).await {
+        match new_producer(&scene, &mut links, rng.below(scene.nodes.len())).await {
             Some(producer) => {
-                let bursts = 50 + chance.below(500);
+                let bursts = 50 + rng.below(500);
                 let mut writer = Writer::begin(scene.clone(), partition, producer, bursts);
-                writer.run(&mut chance).await;
+                writer.run(&mut rng).await;
             }
             None => sleep(RETRY_DELAY).await,
         }
@@ -54,15 +54,15 @@ pub(super) async fn write(scene: Arc<Scene>, partition: usize, mut chance: Chanc
 
 /// Writes a few records more that nobody counts on. A replica notes with its next write what is committed: behind these
 /// its disk shows that of all others.
-pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut chance: Chance) {
+pub(super) async fn seal(scene: Arc<Scene>, partition: usize, mut rng: Chance) {
     let mut links = Links::new(&scene.nodes);
     loop {
-        if let Some(producer) = new_producer(&scene, &mut links, chance.below(scene.nodes.len())).await {
+        if let Some(producer) = new_producer(&scene, &mut links, rng.below(scene.nodes.len())).await {
             let mut writer = Writer::begin(scene, partition, producer, 0);
             writer.is_seal = true;
             for _ in 0..3 {
-                writer.add_batch(&mut chance);
-                writer.run(&mut chance).await;
+                writer.add_batch(&mut rng);
+                writer.run(&mut rng).await;
             }
             return;
         }
@@ -128,11 +128,11 @@ impl Writer {
     }
 
     /// Writes until there is nothing more to do, wherever the partition's leader is.
-    async fn run(&mut self, chance: &mut Chance) {
+    async fn run(&mut self, rng: &mut Chance) {
         while !self.is_done() {
             if let Some(node) = self.scene.leader(self.partition) {
                 let result = match Link::open(self.scene.nodes[node]).await {
-                    Ok(link) => self.produce_to(link, node, chance).await,
+                    Ok(link) => self.produce_to(link, node, rng).await,
                     Err(error) => Err(error),
                 };
                 result.unwrap_or_else(|error| self.scene.check_io_error(node, &error));
@@ -154,7 +154,7 @@ impl Writer {
 
     /// Everything that is open goes first, in its order. Ends when the node refuses something, after the answers to the
     /// rest, and when another node leads.
-    async fn produce_to(&mut self, mut link: Link, node: usize, chance: &mut Chance) -> io::Result<()> {
+    async fn produce_to(&mut self, mut link: Link, node: usize, rng: &mut Chance) -> io::Result<()> {
         let (mut in_flight, mut is_refused) = (VecDeque::new(), false);
         for batch in &self.open {
             in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
@@ -172,13 +172,13 @@ impl Writer {
                 self.next_burst = Instant::now() + self.scene.script.burst_every;
                 // What was said before a pause of our own is no silence.
                 last_response = if in_flight.is_empty() { Instant::now() } else { last_response };
-                for _ in 0..1 + chance.below(IN_FLIGHT_MAX - self.open.len()) {
-                    self.add_batch(chance);
+                for _ in 0..1 + rng.below(IN_FLIGHT_MAX - self.open.len()) {
+                    self.add_batch(rng);
                     let batch = self.open.back().expect("it was just added");
                     in_flight.push_back((self.send(&mut link, batch).await?, batch.numbers.start));
                 }
                 // It is killed with all of this under way.
-                self.is_dead = self.bursts == 0 && chance.below(2) == 0;
+                self.is_dead = self.bursts == 0 && rng.below(2) == 0;
                 if self.is_dead {
                     return Ok(());
                 }
@@ -199,12 +199,12 @@ impl Writer {
         }
     }
 
-    fn add_batch(&mut self, chance: &mut Chance) {
+    fn add_batch(&mut self, rng: &mut Chance) {
         let first = self.next_number;
         let mut builder = BatchBuilder::new(BATCH_BYTES_MAX, Compression::None).expect("no codec is needed");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        for _ in 0..1 + chance.below(20) {
-            let filling_bytes = if chance.below(200) == 0 { 10_000 } else { chance.below(200) };
+        for _ in 0..1 + rng.below(20) {
+            let filling_bytes = if rng.below(200) == 0 { 10_000 } else { rng.below(200) };
             let value = Mark { writer: self.id, number: self.next_number }.value(filling_bytes);
             builder.append(UnixMillis(now), None, Some(&value), &[]).expect("some records fit a batch");
             self.next_number += 1;

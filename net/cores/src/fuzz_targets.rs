@@ -11,12 +11,12 @@ use sample::{Chance, Sample};
 /// When answers come here.
 pub const NOW: Mono = Mono(1 << 60);
 
-/// A request and an answer of each kind, by chance; of the questions to consumer groups one.
+/// A request and an answer of each kind, by rng; of the questions to consumer groups one.
 pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
-    let mut chance = Chance(seed);
+    let mut rng = Chance(seed);
     macro_rules! pairs {
         ($($name:ident)*) => {
-            vec![$((AnyRequest::$name(Sample::draw(&mut chance)), AnyResponse::$name(Sample::draw(&mut chance)))),*]
+            vec![$((AnyRequest::$name(Sample::draw(&mut rng)), AnyResponse::$name(Sample::draw(&mut rng)))),*]
         };
     }
     pairs! {

@@ -122,9 +122,9 @@ fn repair(data: &Path, partition: u32) -> Vec<(u64, u64)> {
 }
 
 /// Flips a bit of one byte of a file.
-fn flip_a_bit(path: &Path, position: u64, chance: &mut Chance) {
+fn flip_a_bit(path: &Path, position: u64, rng: &mut Chance) {
     let mut bytes = std::fs::read(path).unwrap();
-    bytes[position as usize] ^= 1 << chance.below(8);
+    bytes[position as usize] ^= 1 << rng.below(8);
     std::fs::write(path, bytes).unwrap();
     eprintln!("a bit of byte {position} of {} is flipped", path.display());
 }
@@ -209,21 +209,17 @@ fn group_of(data: &Path, partition: u64) -> u64 {
 
 #[test]
 fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_gives_up_one_record() {
-    let mut chance = chance();
+    let mut rng = chance();
     let rounds = std::env::var("FLUMEN_DAMAGE_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
     for _ in 0..rounds {
         let directory = tempfile::tempdir().unwrap();
         let data = killed_node(directory.path());
-        let hit = chance.below(2) as u32;
+        let hit = rng.below(2) as u32;
         let batches = batches_in_journals(&data, group_of(&data, hit.into()));
         assert_eq!(batches.len() as u64, RECORDS, "every record is in the journal");
-        let batch = &batches[chance.below(RECORDS - 1) as usize];
+        let batch = &batches[rng.below(RECORDS - 1) as usize];
         let (lost, rest) = (batch.offset, batch.offset + 1..RECORDS);
-        flip_a_bit(
-            &batch.file,
-            batch.bytes.start + chance.below(batch.bytes.end - batch.bytes.start),
-            &mut chance,
-        );
+        flip_a_bit(&batch.file, batch.bytes.start + rng.below(batch.bytes.end - batch.bytes.start), &mut rng);
 
         let report = assert_named(&data, &batch.file, batch.write..batch.bytes.end);
         for one in report["partitions"].as_array().unwrap() {
@@ -253,12 +249,12 @@ fn a_damaged_journal_is_named_its_partition_is_served_up_to_it_and_a_repair_give
 
 #[test]
 fn a_damaged_copy_of_a_journal_files_header_costs_nothing() {
-    let mut chance = chance();
+    let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     for file in files_below(&data, |path| path.parent().unwrap().ends_with("journal")) {
-        let copy = chance.below(2) * BLOCK_BYTES as u64;
-        flip_a_bit(&file, copy + chance.below(128), &mut chance);
+        let copy = rng.below(2) * BLOCK_BYTES as u64;
+        flip_a_bit(&file, copy + rng.below(128), &mut rng);
     }
     assert_checks(&data, "each header has another copy");
     let node = Node::start(&data);
@@ -355,14 +351,14 @@ fn segments(data: &Path, ending: &str) -> Vec<PathBuf> {
 
 #[test]
 fn damaged_and_missing_indexes_are_named_and_cost_no_record() {
-    let mut chance = chance();
+    let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
     let indexes = segments(&data, "idx");
     assert!(indexes.len() > 3, "the log has rolled: {indexes:?}");
     // Somewhere in its header or its first entry, which every read needs.
-    let place = chance.of(&[0, BLOCK_BYTES as u64]) + chance.below(32);
-    flip_a_bit(&indexes[0], place, &mut chance);
+    let place = rng.of(&[0, BLOCK_BYTES as u64]) + rng.below(32);
+    flip_a_bit(&indexes[0], place, &mut rng);
     std::fs::remove_file(&indexes[1]).unwrap();
     let block = place / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
     let report = assert_named(&data, &indexes[0], block..place + 64);
@@ -380,14 +376,14 @@ fn damaged_and_missing_indexes_are_named_and_cost_no_record() {
 
 #[test]
 fn a_damaged_segment_is_named_served_up_to_it_and_a_repair_gives_up_its_chunk_alone() {
-    let mut chance = chance();
+    let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = stored_node(directory.path());
-    let segment = chance.of(&segments(&data, "log"));
+    let segment = rng.of(&segments(&data, "log"));
     let base: u64 = segment.file_stem().unwrap().to_str().unwrap().parse().unwrap();
     // The first half: never the padding at the end.
-    let place = chance.below(std::fs::metadata(&segment).unwrap().len() / 2);
-    flip_a_bit(&segment, place, &mut chance);
+    let place = rng.below(std::fs::metadata(&segment).unwrap().len() / 2);
+    flip_a_bit(&segment, place, &mut rng);
     let chunk = place / CHUNK_BYTES * CHUNK_BYTES;
     let report = assert_named(&data, &segment, chunk..place + 1);
     let from = report["partitions"][0]["damaged_from"].as_u64().unwrap();
@@ -427,13 +423,13 @@ fn a_backup_names_a_damaged_partition_has_all_others_and_no_position_beyond_its_
 
 #[test]
 fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
-    let mut chance = chance();
+    let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     let copies = ["super.A", "super.B"].map(|name| data.join(name));
     let wanted = copies.clone().map(|copy| std::fs::read(copy).unwrap());
     for copy in &copies {
-        flip_a_bit(copy, chance.below(BLOCK_BYTES as u64), &mut chance);
+        flip_a_bit(copy, rng.below(BLOCK_BYTES as u64), &mut rng);
         let damaged = std::fs::read(copy).unwrap();
         assert_checks(&data, "there is another copy");
         assert_eq!(std::fs::read(copy).unwrap(), damaged, "a check writes nothing");
@@ -446,7 +442,7 @@ fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
             "both copies are whole again"
         );
     }
-    copies.iter().for_each(|copy| flip_a_bit(copy, chance.below(BLOCK_BYTES as u64), &mut chance));
+    copies.iter().for_each(|copy| flip_a_bit(copy, rng.below(BLOCK_BYTES as u64), &mut rng));
     let refused =
         Node::try_start(&data, "127.0.0.1:0").err().expect("a node does not guess whose data it has");
     assert!(refused.contains("both copies of the superblock"), "{refused}");
@@ -458,11 +454,11 @@ fn a_damaged_or_missing_superblock_copy_is_written_again_and_two_are_refused() {
 
 #[test]
 fn a_damaged_first_superblock_without_a_second_is_no_reason_to_format_what_has_data() {
-    let mut chance = chance();
+    let mut rng = chance();
     let directory = tempfile::tempdir().unwrap();
     let data = killed_node(directory.path());
     let whole = std::fs::read(data.join("super.A")).unwrap();
-    flip_a_bit(&data.join("super.A"), chance.below(BLOCK_BYTES as u64), &mut chance);
+    flip_a_bit(&data.join("super.A"), rng.below(BLOCK_BYTES as u64), &mut rng);
     std::fs::remove_file(data.join("super.B")).unwrap();
     if let Ok(node) = Node::try_start(&data, "127.0.0.1:0") {
         panic!("a node was formatted over data: {}", node.ok(&["topic", "list"]));

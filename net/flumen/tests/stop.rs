@@ -109,7 +109,7 @@ fn assert_whole(node: &Node, partition: u64, total: u64) {
 }
 
 /// The node stops under load and goes on; clients behave as `settings` say.
-fn stop_the_node(settings: &Settings, mut chance: Chance) {
+fn stop_the_node(settings: &Settings, mut rng: Chance) {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(&directory.path().join("data"));
     node.ok(&["topic", "create", "t", "--partitions", &PARTITIONS.to_string()]);
@@ -126,9 +126,9 @@ fn stop_the_node(settings: &Settings, mut chance: Chance) {
         load.wait_for_more(&load.read, 500);
         for _ in 0..SHORT_STOPS {
             send_signal(node.pid(), "STOP");
-            std::thread::sleep(chance.millis_below(SHORT_STOP_MILLIS));
+            std::thread::sleep(rng.millis_below(SHORT_STOP_MILLIS));
             send_signal(node.pid(), "CONT");
-            std::thread::sleep(chance.millis_below(SHORT_STOP_MILLIS));
+            std::thread::sleep(rng.millis_below(SHORT_STOP_MILLIS));
         }
         load.wait_for_more(&load.acked, 1);
         send_signal(node.pid(), "STOP");
@@ -158,17 +158,17 @@ fn stop_the_node(settings: &Settings, mut chance: Chance) {
 
 #[test]
 fn a_node_that_was_stopped_goes_on_and_connections_that_waited_live_on() {
-    let chance = Chance::of_run("a stopped node", "FLUMEN_STOP_SEED");
-    stop_the_node(&Settings::default(), chance);
+    let rng = Chance::of_run("a stopped node", "FLUMEN_STOP_SEED");
+    stop_the_node(&Settings::default(), rng);
 }
 
 #[test]
 fn a_node_that_was_stopped_meets_clients_that_gave_it_up_and_repeats_nothing() {
-    let chance = Chance::of_run("an abandoned node", "FLUMEN_STOP_SEED");
+    let rng = Chance::of_run("an abandoned node", "FLUMEN_STOP_SEED");
     let request_timeout = Duration::from_millis(300);
     stop_the_node(
         &Settings { request_timeout, connect_timeout: request_timeout, ..Settings::default() },
-        chance,
+        rng,
     );
 }
 

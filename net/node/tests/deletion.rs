@@ -9,7 +9,7 @@ mod packed;
 use common::raw::request;
 use common::*;
 use flumen_io::IoBackend;
-use flumen_io::mem::{Chance, DiskFaults, Faults, MemMachine, MemWorld};
+use flumen_io::mem::{DiskFaults, Faults, MemMachine, MemWorld, Rate};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, RaftGroupId};
 use flumen_node::simulated::check;
@@ -313,7 +313,7 @@ fn what_recovery_brings_back_of_a_deleted_topic_leaves_no_files_however_late_it_
         });
         assert!(topic_folders(&world).is_empty());
         // The journal has its records still, and nobody asks for its purge again.
-        let slow = Chance::per_million(500_000).on(&["/t/"]);
+        let slow = Rate::per_million(500_000).on(&["/t/"]);
         let disk = DiskFaults { slow, slow_most: SECOND / 10, ..DiskFaults::default() };
         world.set_faults(Faults { disk, ..Faults::default() });
         run_one(&world, seed, |backend| async move { backend.sleep(10 * SECOND).await });

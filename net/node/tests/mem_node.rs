@@ -5,7 +5,7 @@ mod common;
 
 use common::*;
 use flumen_io::IoBackend;
-use flumen_io::mem::{Chance, DiskFaults, Faults, MemCluster, MemWorld};
+use flumen_io::mem::{DiskFaults, Faults, MemCluster, MemWorld, Rate};
 use flumen_model::{Code, Offset};
 use flumen_node::{Handle, NodeConfig, mains};
 use flumen_wire::*;
@@ -247,7 +247,7 @@ fn a_failed_flush_in_the_page_cache_costs_no_record_that_is_read_or_acked_after_
                 client.produce(raft_group, &[&value]).await.unwrap();
                 backend.sleep(Duration::from_millis(100)).await;
             }
-            let write_error = Chance::per_million(1_000_000).at_most(1).on(&[path]);
+            let write_error = Rate::per_million(1_000_000).at_most(1).on(&[path]);
             let disk = DiskFaults { page_cache: true, write_error, ..DiskFaults::default() };
             machine.world().set_faults(Faults { disk, ..Faults::default() });
             let produce = ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&[&value]) };

@@ -71,7 +71,7 @@ struct Worker {
     asker: Rc<Asker>,
     book: Shared,
     held: Held,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl Worker {
@@ -116,14 +116,14 @@ impl Worker {
     }
 
     async fn step(&mut self) {
-        let records_max = 1 + self.chance.below(4) as u32;
+        let records_max = 1 + self.rng.below(4) as u32;
         let taken = self.take(records_max, 30).await;
         let ids: BTreeMap<u64, u64> =
             values_of(&taken.batches).into_iter().map(|(offset, id)| (offset, id.parse().unwrap())).collect();
         for lent in taken.lent {
             let (first, end) = (lent.first.0, lent.end.0);
             let spoken = ids.range(first..end).map(|(_, id)| *id);
-            match self.chance.below(10) {
+            match self.rng.below(10) {
                 0..6 => {
                     self.book.lock().unwrap().spoken.extend(spoken);
                     if self.say(first, end, Verdict::Accept).await {
@@ -151,7 +151,7 @@ async fn produce(
     backend: MemHost,
     (raft_group, shard): (RaftGroupId, u16),
     book: Shared,
-    mut chance: Chance,
+    mut rng: Chance,
     steps: u64,
 ) {
     let asker = Asker::connect(&backend, shard).await;
@@ -159,14 +159,14 @@ async fn produce(
         let ids: Vec<u64> = {
             let book = &mut *book.lock().unwrap();
             let first = book.next_id;
-            book.next_id += 1 + chance.below(3);
+            book.next_id += 1 + rng.below(3);
             (first..book.next_id).collect()
         };
         let values: Vec<String> = ids.iter().map(u64::to_string).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         asker.produce(raft_group, &values).await.unwrap();
         book.lock().unwrap().acked.extend(ids);
-        backend.sleep(Duration::from_millis(chance.below(20))).await;
+        backend.sleep(Duration::from_millis(rng.below(20))).await;
     }
 }
 
@@ -183,7 +183,7 @@ async fn live(backend: MemHost, book: Shared, seed: u64, steps: u64) {
             asker: Asker::connect_newest(&backend, queue.1).await,
             book: book.clone(),
             held: held.clone(),
-            chance: Chance::of(seed, 100 + number),
+            rng: Chance::of(seed, 100 + number),
         };
         working.push(backend.spawn(async move {
             for _ in 0..steps {
@@ -203,8 +203,8 @@ async fn finish(backend: MemHost, book: Shared) {
     let queue = queue(&backend).await;
     let asker = Asker::connect_newest(&backend, queue.1).await;
     let number = u64::MAX;
-    let (held, chance) = (Held::default(), Chance::of(0, 0));
-    let worker = Worker { backend: backend.clone(), queue, number, asker, book: book.clone(), held, chance };
+    let (held, rng) = (Held::default(), Chance::of(0, 0));
+    let worker = Worker { backend: backend.clone(), queue, number, asker, book: book.clone(), held, rng };
     let until = backend.now().plus(Duration::from_secs(60));
     loop {
         let taken = worker.take(100, 100).await;
@@ -255,11 +255,11 @@ fn no_record_is_passed_by_or_done_twice_over_kills_and_power_losses() {
     let first = env("FLUMEN_TORTURE_FIRST", 0);
     for seed in first..first + env("FLUMEN_TORTURE_SEEDS", 12) {
         let _named = Named(seed);
-        let (world, book, mut chance) = (MemWorld::new(), Shared::default(), Chance::of(seed, 1));
+        let (world, book, mut rng) = (MemWorld::new(), Shared::default(), Chance::of(seed, 1));
         const ROUNDS: u64 = 6;
         for round in 0..=ROUNDS {
-            let (is_last, shared, run) = (round == ROUNDS, book.clone(), chance.next());
-            let polls = chance.skewed(200, 40_000);
+            let (is_last, shared, run) = (round == ROUNDS, book.clone(), rng.next());
+            let polls = rng.skewed(200, 40_000);
             let client = move |backend: MemHost| async move {
                 match is_last {
                     true => finish(backend, shared).await,
@@ -272,8 +272,8 @@ fn no_record_is_passed_by_or_done_twice_over_kills_and_power_losses() {
             };
             let seen = run_node(&world, run, 2, config(2), limit, client);
             assert_eq!(seen.failed.get(), None, "round {round}: the node failed");
-            if !is_last && chance.below(3) > 0 {
-                world.crash(chance.next());
+            if !is_last && rng.below(3) > 0 {
+                world.crash(rng.next());
             }
         }
     }

@@ -152,7 +152,7 @@ struct Client {
     control: Rc<Asker>,
     askers: Vec<Rc<Asker>>,
     model: Shared,
-    chance: Chance,
+    rng: Chance,
     large: u64,
 }
 
@@ -163,8 +163,8 @@ impl Client {
             askers.push(Asker::connect(&backend, shard).await);
         }
         let control = Asker::connect(&backend, 0).await;
-        let chance = Chance::of(seed, 77);
-        Client { backend, control, askers, model, chance, large: style.large }
+        let rng = Chance::of(seed, 77);
+        Client { backend, control, askers, model, rng, large: style.large }
     }
 
     fn asker(&self, group: u64) -> Rc<Asker> {
@@ -342,7 +342,7 @@ impl Client {
 
     /// One random step.
     async fn step(&mut self) {
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0..=1 => self.create().await,
             2 => self.delete(Vec::new()).await,
             3..=5 => self.trim().await,
@@ -352,7 +352,7 @@ impl Client {
                 self.verify_part(group).await;
             }
             17..=19 => {
-                let wait = self.chance.below(3_000);
+                let wait = self.rng.below(3_000);
                 self.backend.sleep(Duration::from_millis(wait)).await;
             }
             _ => self.produce().await,
@@ -361,7 +361,7 @@ impl Client {
 
     fn pick(&mut self) -> Option<u64> {
         let groups = self.groups();
-        (!groups.is_empty()).then(|| groups[self.chance.below(groups.len() as u64) as usize])
+        (!groups.is_empty()).then(|| groups[self.rng.below(groups.len() as u64) as usize])
     }
 
     async fn verify_part(&mut self, group: Option<u64>) {
@@ -373,7 +373,7 @@ impl Client {
     /// Sends batches to several partitions at once, what is not acked yet first, then takes the acks.
     async fn produce(&mut self) {
         let mut asked = Vec::new();
-        for _ in 0..1 + self.chance.below(4) {
+        for _ in 0..1 + self.rng.below(4) {
             let Some(group) = self.pick() else { return self.create().await };
             if asked.iter().all(|(other, _)| *other != group) {
                 let sent = self.send_some(group).await;
@@ -381,7 +381,7 @@ impl Client {
             }
         }
         // At times the topic goes while its batches are on their way.
-        if self.chance.below(150) == 0 {
+        if self.rng.below(150) == 0 {
             return self.delete(asked).await;
         }
         self.take_acks(asked, None).await;
@@ -391,19 +391,19 @@ impl Client {
     async fn send_some(&mut self, group: u64) -> Vec<Sent> {
         self.ensure_producer(group).await;
         let mut all: Vec<Sent> = self.model.lock().unwrap().parts[&group].unacked.iter().copied().collect();
-        let more = self.chance.below((WINDOW - all.len()) as u64 + 1);
+        let more = self.rng.below((WINDOW - all.len()) as u64 + 1);
         for _ in 0..more {
             let sent = self.new_batch(group, true);
             all.push(sent);
         }
-        if self.chance.below(8) == 0 {
+        if self.rng.below(8) == 0 {
             let sent = self.new_batch(group, false);
             all.push(sent);
         }
         let producer = self.model.lock().unwrap().parts[&group].producer;
         let asker = self.asker(group);
         for sent in &all {
-            let acks = if self.chance.below(2) == 0 { Acks::Leader } else { Acks::Quorum };
+            let acks = if self.rng.below(2) == 0 { Acks::Leader } else { Acks::Quorum };
             let frame = request(
                 sent.id as u32,
                 &ProduceRequest { group: RaftGroupId(group), acks, batch: sent.batch(producer) },
@@ -414,11 +414,11 @@ impl Client {
     }
 
     fn new_batch(&mut self, group: u64, idempotent: bool) -> Sent {
-        let count = 1 + self.chance.below(RECORDS_MAX) as u32;
-        let bytes = if self.chance.below(100) < self.large {
-            LARGE / 2 + self.chance.below(LARGE / 2)
+        let count = 1 + self.rng.below(RECORDS_MAX) as u32;
+        let bytes = if self.rng.below(100) < self.large {
+            LARGE / 2 + self.rng.below(LARGE / 2)
         } else {
-            self.chance.below(SMALL)
+            self.rng.below(SMALL)
         };
         let model = &mut *self.model.lock().unwrap();
         model.next_id += 1;
@@ -478,8 +478,8 @@ impl Client {
     }
 
     async fn create(&mut self) {
-        let name = format!("t{}", self.chance.below(4));
-        let (partitions, bounded) = (1 + self.chance.below(3) as u32, self.chance.below(3) > 0);
+        let name = format!("t{}", self.rng.below(4));
+        let (partitions, bounded) = (1 + self.rng.below(3) as u32, self.rng.below(3) > 0);
         let mut settings = vec![("retention.ms", "-1"), ("segment.bytes", "262144")];
         if bounded {
             settings.push(("retention.bytes", "600000"));
@@ -511,7 +511,7 @@ impl Client {
             if names.is_empty() {
                 return;
             }
-            let name = names[self.chance.below(names.len() as u64) as usize].clone();
+            let name = names[self.rng.below(names.len() as u64) as usize].clone();
             let known = model.topics.get_mut(&name).unwrap();
             known.life = Life::Deleting;
             (name, known.groups.clone())
@@ -531,7 +531,7 @@ impl Client {
             let model = &mut *self.model.lock().unwrap();
             let part = model.parts.get_mut(&group).unwrap();
             let to = part.log_start_seen
-                + self.chance.below(part.end_seen - part.log_start_seen.min(part.end_seen) + 1);
+                + self.rng.below(part.end_seen - part.log_start_seen.min(part.end_seen) + 1);
             if to > part.end_seen {
                 return;
             }
@@ -551,10 +551,10 @@ impl Client {
         let groups = self.groups();
         let mut positions = Vec::new();
         for group in groups {
-            if self.chance.below(2) == 0 {
+            if self.rng.below(2) == 0 {
                 let part = &mut self.model.lock().unwrap().parts;
                 let part = part.get_mut(&group).unwrap();
-                part.position_asked += 1 + self.chance.below(9);
+                part.position_asked += 1 + self.rng.below(9);
                 let (raft_group, offset) = (RaftGroupId(group), Offset(part.position_asked));
                 positions.push(Position { group: raft_group, offset, leader_epoch: 0, metadata: "m".into() });
             }
@@ -599,12 +599,12 @@ fn check_directory(world: &MemWorld, model: &Shared) {
 fn torture(seed: u64, style: Style) -> Shared {
     let world = MemWorld::new();
     let model: Shared = Arc::default();
-    let mut chance = Chance::of(seed, 1);
+    let mut rng = Chance::of(seed, 1);
     for round in 0..=style.rounds {
         let last = round == style.rounds;
-        let polls = if last { u64::MAX } else { chance.skewed(10, style.polls_max) };
+        let polls = if last { u64::MAX } else { rng.skewed(10, style.polls_max) };
         let shared = model.clone();
-        let run = chance.next();
+        let run = rng.next();
         let client = move |backend: MemHost| async move {
             let mut client = Client::connect(backend, shared, run, style).await;
             client.verify().await;
@@ -621,8 +621,8 @@ fn torture(seed: u64, style: Style) -> Shared {
         let seen = run_node(&world, run, style.cores, config(style.shards), limit, client);
         assert_eq!(seen.failed.get(), None, "round {round}: the node failed");
         // A kill keeps what the kernel has; a power loss keeps what is durable, and parts of the rest.
-        if !last && chance.below(4) > 0 {
-            world.crash(chance.next());
+        if !last && rng.below(4) > 0 {
+            world.crash(rng.next());
         }
         check_directory(&world, &model);
     }

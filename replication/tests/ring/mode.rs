@@ -99,9 +99,9 @@ pub(crate) struct Temper {
 
 impl Temper {
     /// A seed's own.
-    pub(crate) fn drawn(chance: &mut Chance, mode: &Mode) -> Temper {
+    pub(crate) fn drawn(rng: &mut Chance, mode: &Mode) -> Temper {
         let hot = mode.crash_one_in < 500;
-        let mut one = |of: &[usize]| of[chance.below(of.len())];
+        let mut one = |of: &[usize]| of[rng.below(of.len())];
         Temper {
             tick_lost: one(&[20, 20, 3]),
             sync: one(&[1, 2, 2, 6]),

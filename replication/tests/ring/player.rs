@@ -25,7 +25,7 @@ pub(crate) struct Player {
     pub(crate) game: Game,
     pub(crate) acts: Vec<Act>,
     pub(crate) mode: &'static Mode,
-    chance: Chance,
+    rng: Chance,
     temper: Temper,
     /// Messages from the first to the second are lost.
     cuts: BTreeSet<(ReplicaId, ReplicaId)>,
@@ -40,13 +40,13 @@ pub(crate) struct Player {
 
 impl Player {
     pub(crate) fn new(seed: u64, mode: &'static Mode) -> Player {
-        let mut chance = Player::chance(seed);
-        let temper = Temper::drawn(&mut chance, mode);
+        let mut rng = Player::chance(seed);
+        let temper = Temper::drawn(&mut rng, mode);
         Player {
             game: Game::new(mode.voters_first, temper.habits()),
             acts: Vec::new(),
             mode,
-            chance,
+            rng,
             temper,
             cuts: BTreeSet::new(),
             islands: BTreeMap::new(),
@@ -73,17 +73,17 @@ impl Player {
         let act = self.acts.last().expect("just kept");
         self.game.play(act);
         if let Some(id) = self.game.ring.notes.stands.take()
-            && self.chance.one_in(self.temper.candidates_lost)
+            && self.rng.one_in(self.temper.candidates_lost)
         {
             self.isolate(id);
         }
         let keen = if self.game.ring.notes.is_keen { 4 } else { 1 };
         if let Some(id) = self.game.ring.notes.deposed.take()
-            && self.chance.one_in(3)
+            && self.rng.one_in(3)
         {
             self.act(Act::Campaign(id));
         } else if let Some(id) = self.game.ring.notes.spark.take()
-            && self.chance.one_in((self.temper.spark / keen).max(2))
+            && self.rng.one_in((self.temper.spark / keen).max(2))
         {
             self.crash_now(id);
         }
@@ -93,19 +93,19 @@ impl Player {
     fn crash_now(&mut self, id: ReplicaId) {
         self.game.ring.notes.count(Kind::CrashedSpark);
         self.crash(id);
-        if !self.chance.one_in(3) {
+        if !self.rng.one_in(3) {
             self.game.ring.notes.count(Kind::BootedAtOnce);
             self.act(Act::Boot(id));
         }
     }
 
     fn any(&mut self) -> ReplicaId {
-        let at = self.chance.below(self.game.ring.replicas.len());
+        let at = self.rng.below(self.game.ring.replicas.len());
         *self.game.ring.replicas.keys().nth(at).expect("within the count")
     }
 
     fn step(&mut self) {
-        let haste = match self.chance.below(6) {
+        let haste = match self.rng.below(6) {
             0 if self.temper.leisure > 0 => Haste::Committed,
             1 if self.temper.leisure > 0 => Haste::Nothing,
             2 if self.temper.leisure > 1 => Haste::Nothing,
@@ -131,40 +131,40 @@ impl Player {
         if self.game.driver(id).is_none() {
             return;
         }
-        if !self.chance.one_in(self.temper.tick_lost) {
+        if !self.rng.one_in(self.temper.tick_lost) {
             self.act(Act::Tick(id));
         }
         let slow = self.temper.slow_disk.is_some_and(|rest| id.0 % 3 == rest);
-        if self.chance.one_in(self.temper.sync * if slow { 8 } else { 1 }) {
-            let groups = 1 + self.chance.below(self.temper.sync_groups);
+        if self.rng.one_in(self.temper.sync * if slow { 8 } else { 1 }) {
+            let groups = 1 + self.rng.below(self.temper.sync_groups);
             self.act(Act::Sync(id, groups, self.temper.syncs_together));
         }
-        if self.temper.applies_late && self.chance.one_in(6) {
+        if self.temper.applies_late && self.rng.one_in(6) {
             self.act(Act::Apply(id));
         }
-        if self.temper.reads_late && self.chance.one_in(5) {
+        if self.temper.reads_late && self.rng.one_in(5) {
             self.act(Act::Answer(id));
         }
         if self.game.driver(id).is_some_and(|driver| driver.is_leader()) {
             self.lead(id);
-        } else if self.chance.one_in(200) {
+        } else if self.rng.one_in(200) {
             self.act(Act::Propose(id));
-        } else if self.chance.one_in(self.temper.campaign) {
+        } else if self.rng.one_in(self.temper.campaign) {
             self.act(Act::Campaign(id));
         }
     }
 
     fn lead(&mut self, id: ReplicaId) {
-        for _ in 0..self.chance.below(self.temper.writes) {
+        for _ in 0..self.rng.below(self.temper.writes) {
             self.act(Act::Propose(id));
         }
-        if self.chance.one_in(4) {
+        if self.rng.one_in(4) {
             self.act(Act::Drain(id));
         }
-        if self.chance.one_in(self.temper.staffing) {
+        if self.rng.one_in(self.temper.staffing) {
             self.staffing(id);
         }
-        if self.chance.one_in(self.temper.transfer) {
+        if self.rng.one_in(self.temper.transfer) {
             let to = self.any();
             self.act(Act::Transfer(id, to));
         }
@@ -181,12 +181,12 @@ impl Player {
             if (late || self.is_stalled(letter.to)) && !cut {
                 continue;
             }
-            let told = self.chance.one_in(3);
-            let act = if cut || self.chance.one_in(self.temper.lose) {
+            let told = self.rng.one_in(3);
+            let act = if cut || self.rng.one_in(self.temper.lose) {
                 Act::Lose(letter, told)
-            } else if self.chance.one_in(self.temper.stray) {
+            } else if self.rng.one_in(self.temper.stray) {
                 Act::Stray(letter, self.any())
-            } else if self.chance.one_in(self.temper.repeat) {
+            } else if self.rng.one_in(self.temper.repeat) {
                 Act::Repeat(letter)
             } else {
                 Act::Deliver(letter)
@@ -198,35 +198,35 @@ impl Player {
     /// Any message on the wire.
     fn letter(&mut self) -> Letter {
         let wire = &self.game.ring.wire;
-        let at = self.chance.below(wire.len());
+        let at = self.rng.below(wire.len());
         let (from, to) = (wire[at].from(), wire[at].to());
         let before = wire[..at].iter().filter(|message| message.from() == from && message.to() == to);
         Letter { from, to, nth: before.count() }
     }
 
     fn net(&mut self) {
-        if self.chance.one_in(self.temper.cut) {
+        if self.rng.one_in(self.temper.cut) {
             let (from, to) = (self.any(), self.any());
             self.cuts.insert((from, to));
             self.game.ring.notes.count(Kind::LinkCut);
         }
-        if self.chance.one_in(self.temper.island) {
+        if self.rng.one_in(self.temper.island) {
             // Rather a leader: what it appends then, others will replace.
-            let leader = self.game.ring.leader().filter(|_| !self.chance.one_in(4));
+            let leader = self.game.ring.leader().filter(|_| !self.rng.one_in(4));
             let lonely = leader.unwrap_or_else(|| self.any());
             self.isolate(lonely);
         }
-        if self.chance.one_in(self.temper.mend) {
+        if self.rng.one_in(self.temper.mend) {
             self.cuts.clear();
         }
-        if self.chance.one_in(self.temper.link_stall) {
-            let until = self.game.ring.now + self.chance.below(self.temper.link_stall * 10) as u64;
+        if self.rng.one_in(self.temper.link_stall) {
+            let until = self.game.ring.now + self.rng.below(self.temper.link_stall * 10) as u64;
             let link = (self.any(), self.any());
             self.stalled_links.insert(link, until);
             self.game.ring.notes.count(Kind::LinkStalled);
         }
-        if self.chance.one_in(self.temper.stall) {
-            let (id, until) = (self.any(), self.game.ring.now + self.chance.below(60) as u64);
+        if self.rng.one_in(self.temper.stall) {
+            let (id, until) = (self.any(), self.game.ring.now + self.rng.below(60) as u64);
             self.stalled.insert(id, until);
             self.game.ring.notes.count(Kind::Stalled);
         }
@@ -234,8 +234,8 @@ impl Player {
 
     /// Nobody hears it, or it hears nobody, for a while.
     fn isolate(&mut self, lonely: ReplicaId) {
-        let until = self.game.ring.now + 10 + self.chance.below(self.temper.island_span) as u64;
-        let (mute, deaf) = (!self.chance.one_in(4), self.chance.one_in(2));
+        let until = self.game.ring.now + 10 + self.rng.below(self.temper.island_span) as u64;
+        let (mute, deaf) = (!self.rng.one_in(4), self.rng.one_in(2));
         self.islands.insert(lonely, Island { until, mute, deaf });
         self.game.ring.notes.count(Kind::Isolated);
     }
@@ -251,24 +251,24 @@ impl Player {
     fn disturb(&mut self, id: ReplicaId) {
         let Some(replica) = self.game.ring.replicas.get(&id) else { return };
         if replica.driver.is_none() {
-            if !self.game.staff.dead.contains(&id) && self.chance.one_in(self.temper.boot) {
+            if !self.game.staff.dead.contains(&id) && self.rng.one_in(self.temper.boot) {
                 self.act(Act::Boot(id));
             }
             return;
         }
-        if self.chance.one_in(self.temper.checkpoint) {
-            let behind = (!self.chance.one_in(3))
-                .then(|| (self.temper.behind / 2 + self.chance.below(self.temper.behind)) as u64);
+        if self.rng.one_in(self.temper.checkpoint) {
+            let behind = (!self.rng.one_in(3))
+                .then(|| (self.temper.behind / 2 + self.rng.below(self.temper.behind)) as u64);
             self.act(Act::Checkpoint(id, behind));
         }
-        if self.chance.one_in(self.mode.crash_one_in) {
-            let everybody = self.chance.one_in(self.temper.everybody);
+        if self.rng.one_in(self.mode.crash_one_in) {
+            let everybody = self.rng.one_in(self.temper.everybody);
             self.game.ring.notes.count_times(Kind::CrashedAll, everybody.into());
             let victims = if everybody { self.game.all() } else { vec![id] };
             victims.into_iter().for_each(|id| self.crash(id));
-        } else if self.chance.one_in(self.temper.wipe) {
+        } else if self.rng.one_in(self.temper.wipe) {
             self.act(Act::Wipe(id));
-            if self.game.staff.dead.contains(&id) && self.chance.one_in(2) {
+            if self.game.staff.dead.contains(&id) && self.rng.one_in(2) {
                 // Whoever has just learned that it can do without forgets it again.
                 self.game.ring.notes.count(Kind::CrashedAll);
                 self.game.all().into_iter().for_each(|id| self.act(Act::Crash(id, 0)));
@@ -282,11 +282,11 @@ impl Player {
             return;
         };
         let queued = replica.disk.queue.len();
-        let kept = match self.chance.below(5) {
+        let kept = match self.rng.below(5) {
             0 => 0,
             1 => queued,
             2 => queued.saturating_sub(1),
-            _ => self.chance.below(queued + 1),
+            _ => self.rng.below(queued + 1),
         };
         self.act(Act::Crash(id, kept));
     }
@@ -296,19 +296,19 @@ impl Player {
         self.dismiss(leader);
         let Some(driver) = self.game.driver(leader) else { return };
         let (conf, mut made_for) = (driver.conf().clone(), driver.conf_index());
-        if conf.is_joint() && !conf.auto_leave && self.chance.one_in(self.temper.leave) {
+        if conf.is_joint() && !conf.auto_leave && self.rng.one_in(self.temper.leave) {
             return self.act(Act::Leave(leader));
         }
-        if self.chance.one_in(10) {
+        if self.rng.one_in(10) {
             let span = self.mode.voters_max - self.mode.voters_min + 1;
-            self.voters_wanted = self.mode.voters_min + self.chance.below(span);
+            self.voters_wanted = self.mode.voters_min + self.rng.below(span);
         }
-        if self.chance.one_in(40) {
+        if self.rng.one_in(40) {
             made_for = Index(made_for.0 - 1);
         }
         let roles = self.next_change(leader, &conf);
         if !roles.is_empty() {
-            let leave = if self.chance.one_in(3) { Leave::Explicit } else { Leave::Auto };
+            let leave = if self.rng.one_in(3) { Leave::Explicit } else { Leave::Auto };
             self.act(Act::Change(leader, made_for, ConfChange { roles, leave }));
         }
     }
@@ -328,7 +328,7 @@ impl Player {
             } else if id != leader
                 && !driver.conf().is_member(id)
                 && self.game.staff.joined.contains(&id)
-                && self.chance.one_in(2)
+                && self.rng.one_in(2)
             {
                 self.act(Act::Fence(leader, id));
             }
@@ -354,25 +354,25 @@ impl Player {
                 None => self.recruit(),
             };
         }
-        if let Some(id) = self.condemned(leader, conf).filter(|_| self.chance.one_in(12)) {
+        if let Some(id) = self.condemned(leader, conf).filter(|_| self.rng.one_in(12)) {
             return vec![(id, Role::Learner)];
         }
-        if learners.is_empty() || (learners.len() < LEARNERS_MAX && self.chance.one_in(4)) {
+        if learners.is_empty() || (learners.len() < LEARNERS_MAX && self.rng.one_in(4)) {
             return self.recruit();
         }
         let missing = self.voters_wanted - conf.voters.len();
         if missing > 0 {
-            let count = 1 + self.chance.below(missing.min(learners.len()));
+            let count = 1 + self.rng.below(missing.min(learners.len()));
             return learners.into_iter().take(count).map(|id| (id, Role::Voter)).collect();
         }
         self.swap(conf, &learners)
     }
 
     fn shrink(&mut self, conf: &Conf, dead_voter: Option<ReplicaId>) -> Vec<(ReplicaId, Role)> {
-        let victim = dead_voter.unwrap_or_else(|| conf.voters[self.chance.below(conf.voters.len())]);
+        let victim = dead_voter.unwrap_or_else(|| conf.voters[self.rng.below(conf.voters.len())]);
         let mut roles = vec![(victim, self.fate(dead_voter.is_some()))];
         let excess = conf.voters.len() - self.voters_wanted;
-        if excess > 1 && self.game.staff.dead.is_empty() && self.chance.one_in(2) {
+        if excess > 1 && self.game.staff.dead.is_empty() && self.rng.one_in(2) {
             let more = conf.voters.iter().filter(|id| **id != victim).take(excess - 1);
             roles.extend(more.map(|id| (*id, Role::Gone)));
         }
@@ -380,18 +380,18 @@ impl Player {
     }
 
     fn fate(&mut self, dead: bool) -> Role {
-        if dead || self.chance.one_in(2) { Role::Gone } else { Role::Learner }
+        if dead || self.rng.one_in(2) { Role::Gone } else { Role::Learner }
     }
 
     /// As many voters as before, but others; or fewer learners.
     fn swap(&mut self, conf: &Conf, learners: &[ReplicaId]) -> Vec<(ReplicaId, Role)> {
-        let count = match self.chance.below(4) {
+        let count = match self.rng.below(4) {
             0 => learners.len().min(conf.voters.len()),
-            1 => return vec![(learners[self.chance.below(learners.len())], Role::Gone)],
+            1 => return vec![(learners[self.rng.below(learners.len())], Role::Gone)],
             2 => return Vec::new(),
             _ => 1,
         };
-        let first = self.chance.below(conf.voters.len());
+        let first = self.rng.below(conf.voters.len());
         let victims = conf.voters.iter().cycle().skip(first).take(count);
         let mut roles: Vec<_> = learners.iter().take(count).map(|id| (*id, Role::Voter)).collect();
         for victim in victims {
@@ -403,7 +403,7 @@ impl Player {
     /// One new replica, or two together, with ids that nobody ever had.
     fn recruit(&mut self) -> Vec<(ReplicaId, Role)> {
         let mut fresh = self.game.staff.fresh(&self.game.ring);
-        let wanted = 1 + usize::from(self.chance.one_in(3));
+        let wanted = 1 + usize::from(self.rng.one_in(3));
         while fresh.len() < wanted {
             let id = ReplicaId(self.game.staff.newest + 1);
             self.act(Act::Create(id));

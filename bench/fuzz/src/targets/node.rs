@@ -95,7 +95,7 @@ fn config() -> NodeConfig {
 }
 
 fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
-    let mut chance = Chance::new(u64::from(crc32c::crc32c(data)), "forms");
+    let mut rng = Chance::new(u64::from(crc32c::crc32c(data)), "forms");
     let mut requests = Vec::new();
     while let [api, version, high, low, rest @ ..] = data
         && requests.len() < REQUESTS_MAX * FORMS
@@ -107,7 +107,7 @@ fn requests(mut data: &[u8]) -> Vec<Vec<u8>> {
         let header = Header { api: row.api, version, correlation: 2 };
         requests.push(frame(header, body));
         let known = [body.to_vec()];
-        requests.extend((1..FORMS).map(|_| frame(header, &mutated(&known, &mut chance))));
+        requests.extend((1..FORMS).map(|_| frame(header, &mutated(&known, &mut rng))));
         data = next;
     }
     requests

@@ -30,7 +30,7 @@ pub(super) struct Committer {
     request_timeout: Duration,
     at: usize,
     rpc: KafkaClient,
-    chance: Chance,
+    rng: Chance,
     /// Who coordinated when it committed last.
     committed_for: usize,
     /// The last offset that was asked for, and the last that was acked.
@@ -50,7 +50,7 @@ impl Committer {
             request_timeout: scene.plan.request_timeout(number),
             at: 0,
             rpc: KafkaClient::at(&scene.backend, "committer", Dialect::Librdkafka, site::kafka(0)),
-            chance: Chance::of(scene.plan.seed, 0x4000 + u64::from(number)),
+            rng: Chance::of(scene.plan.seed, 0x4000 + u64::from(number)),
             committed_for: usize::MAX,
             requested: 0,
             acked: 0,
@@ -63,10 +63,10 @@ impl Committer {
     pub(super) async fn run(mut self) {
         while !self.scene.is_over() {
             let is_good = if self.wants_to_look() { self.look().await } else { self.commit().await };
-            if !is_good || self.chance.one_in(1, 12) {
+            if !is_good || self.rng.one_in(1, 12) {
                 self.find_coordinator().await;
             }
-            let wait = self.chance.skewed(5, if self.scene.plan.are_restless { 40 } else { 300 });
+            let wait = self.rng.skewed(5, if self.scene.plan.are_restless { 40 } else { 300 });
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
         while !self.scene.book.has_violation() && !self.look().await {
@@ -79,8 +79,8 @@ impl Committer {
     /// still believe that it does.
     fn wants_to_look(&mut self) -> bool {
         match self.scene.plan.are_restless && self.scene.plan.committers == 1 {
-            true => self.scene.coordinator() == self.committed_for && !self.chance.one_in(1, 100),
-            false => self.chance.one_in(1, 3),
+            true => self.scene.coordinator() == self.committed_for && !self.rng.one_in(1, 100),
+            false => self.rng.one_in(1, 3),
         }
     }
 
@@ -119,9 +119,9 @@ impl Committer {
     /// Looks where the group stands.
     async fn look(&mut self) -> bool {
         let plan = &self.scene.plan;
-        if !plan.is_one_by_one && self.chance.one_in(1, if plan.are_restless { 2 } else { 4 }) {
+        if !plan.is_one_by_one && self.rng.one_in(1, if plan.are_restless { 2 } else { 4 }) {
             // Whoever coordinated the group once must know that it does not any more.
-            self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
+            self.at = self.rng.below(self.scene.plan.nodes as u64) as usize;
             self.rpc.connect_to(site::kafka(self.at));
         }
         let topic =

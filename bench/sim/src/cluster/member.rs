@@ -46,7 +46,7 @@ pub(super) struct Member {
     instance: Option<String>,
     at: usize,
     rpc: KafkaClient,
-    chance: Chance,
+    rng: Chance,
     /// The id that the group gave it; empty when it has none.
     id: String,
     belonging: Option<Belonging>,
@@ -66,7 +66,7 @@ impl Member {
             instance: (number == 1).then(|| "static".to_string()),
             at,
             rpc: KafkaClient::at(&scene.backend, "member", Dialect::Librdkafka, site::kafka(at)),
-            chance: Chance::of(scene.plan.seed, 0x6000 + u64::from(number)),
+            rng: Chance::of(scene.plan.seed, 0x6000 + u64::from(number)),
             id: String::new(),
             belonging: None,
             ghost: None,
@@ -87,7 +87,7 @@ impl Member {
                 self.beat().await;
             } else {
                 let calm = if self.scene.plan.are_restless { 40 } else { 120 };
-                match self.chance.below(calm) {
+                match self.rng.below(calm) {
                     0 if !is_steady => self.die(),
                     1 if !is_steady => self.leave().await,
                     2 if !is_steady => self.fall_silent().await,
@@ -97,7 +97,7 @@ impl Member {
                     _ => {}
                 }
             }
-            let wait = self.chance.skewed(1, 200);
+            let wait = self.rng.skewed(1, 200);
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
@@ -236,7 +236,7 @@ impl Member {
     /// Every partition for one member.
     fn share_out(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let count = joined.members.len();
-        let turn = self.chance.below(count as u64) as usize;
+        let turn = self.rng.below(count as u64) as usize;
         let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
             let its =
                 (0..self.scene.plan.partitions).filter(|number| (*number as usize + turn) % count == place);
@@ -332,7 +332,7 @@ impl Member {
 
     async fn fall_silent(&mut self) {
         self.scene.count("members that fell silent", 1);
-        let wait = self.chance.skewed(100, 2_000);
+        let wait = self.rng.skewed(100, 2_000);
         self.scene.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 
@@ -400,11 +400,11 @@ impl Member {
 
     /// Looks where the group stands in a partition, now and then on a node that may have coordinated it once.
     async fn look(&mut self) {
-        if !self.scene.plan.is_one_by_one && self.chance.one_in(1, 4) {
-            self.at = self.chance.below(self.scene.plan.nodes as u64) as usize;
+        if !self.scene.plan.is_one_by_one && self.rng.one_in(1, 4) {
+            self.at = self.rng.below(self.scene.plan.nodes as u64) as usize;
             self.rpc.connect_to(site::kafka(self.at));
         }
-        let number = self.chance.below(self.scene.plan.partitions.into()) as u32;
+        let number = self.rng.below(self.scene.plan.partitions.into()) as u32;
         let topic = OffsetFetchRequestTopic::default()
             .with_name(site::topic())
             .with_partition_indexes(vec![number as i32]);

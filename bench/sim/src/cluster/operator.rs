@@ -40,7 +40,7 @@ pub(super) struct Operator {
     scene: Rc<Scene>,
     at: usize,
     rpc: KafkaClient,
-    chance: Chance,
+    rng: Chance,
     /// The life of each name that is there now.
     topics: [Option<TopicKey>; NAMES.len()],
     /// Names that are not made or deleted any more.
@@ -55,7 +55,7 @@ impl Operator {
             scene: scene.clone(),
             at: 0,
             rpc: KafkaClient::at(&scene.backend, "operator", Dialect::Java, site::kafka(0)),
-            chance: Chance::of(scene.plan.seed, 0x5000),
+            rng: Chance::of(scene.plan.seed, 0x5000),
             topics: [None; NAMES.len()],
             stays: [false; NAMES.len()],
             progress: progress.clone(),
@@ -65,11 +65,11 @@ impl Operator {
 
     pub(super) async fn run(mut self) {
         while !self.scene.is_over() {
-            let which = self.chance.below(NAMES.len() as u64) as usize;
+            let which = self.rng.below(NAMES.len() as u64) as usize;
             // Whoever waits for its orders wants topics that are made, and that have something to lose.
             let deed = match self.scene.plan.with_the_operator {
-                true => [2, 5, 5][self.chance.below(3) as usize],
-                false => self.chance.below(8),
+                true => [2, 5, 5][self.rng.below(3) as usize],
+                false => self.rng.below(8),
             };
             let (before, began) = (self.topics[which], self.scene.backend.now());
             match (deed, before) {
@@ -83,7 +83,7 @@ impl Operator {
             // An order that was given up may still be on its way, and be carried out late.
             let was_held_up = self.scene.backend.now().since(began) >= REQUEST_TIMEOUT;
             self.stays[which] |= was_held_up && self.topics[which] != before;
-            let wait = self.chance.skewed(10, 400);
+            let wait = self.rng.skewed(10, 400);
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
         self.progress.is_settled.set(true);
@@ -93,7 +93,7 @@ impl Operator {
     pub(super) async fn trim(mut self) {
         while !self.scene.is_over() {
             self.delete_records().await;
-            let wait = self.chance.skewed(10, 200);
+            let wait = self.rng.skewed(10, 200);
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
@@ -137,7 +137,7 @@ impl Operator {
     }
 
     async fn create(&mut self, which: usize) {
-        let (name, partitions) = (NAMES[which], self.chance.between(1, PARTITIONS_MAX) as u32);
+        let (name, partitions) = (NAMES[which], self.rng.between(1, PARTITIONS_MAX) as u32);
         let partitions = if self.scene.plan.with_first_records { 1 } else { partitions };
         let wish = Wish { partitions, ..Wish::default() };
         let key = self.scene.book.oracle.borrow_mut().topics.requested(name, wish, self.now());
@@ -202,7 +202,7 @@ impl Operator {
 
     async fn alter(&mut self, which: usize) {
         let name = NAMES[which];
-        let hours = self.chance.between(24, 1_000);
+        let hours = self.rng.between(24, 1_000);
         let config = AlterableConfig::default()
             .with_name(StrBytes::from_static_str("retention.ms"))
             .with_config_operation(SET)
@@ -225,17 +225,17 @@ impl Operator {
     /// Writes something, so that the topic has files and its next life something not to show.
     async fn write_records(&mut self, topic: TopicKey) {
         let partitions = self.scene.book.oracle.borrow().topics.run(topic).wish.partitions;
-        let key = PartKey { topic, number: self.chance.below(partitions.into()) as u32 };
+        let key = PartKey { topic, number: self.rng.below(partitions.into()) as u32 };
         let mut guide = Guide::new(&self.scene, "filler", key);
-        let is_large = self.chance.one_in(1, 2);
+        let is_large = self.rng.one_in(1, 2);
         for _ in 0..TRIES {
             let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
             let wall = UnixMillis(self.scene.backend.wall_ms());
             let mut ids = Vec::new();
             // Only what is large gets files of its own soon.
             let bytes_max = if is_large { 100_000 } else { 4_000 };
-            for _ in 0..self.chance.skewed(1, 8) {
-                let len = self.chance.skewed(16, bytes_max) as usize;
+            for _ in 0..self.rng.skewed(1, 8) {
+                let len = self.rng.skewed(16, bytes_max) as usize;
                 let (id, value) = self.scene.record(PRODUCER, ProducerKind::Free, key, len);
                 builder.append(wall, None, Some(&value), &[]).expect("small records fit");
                 ids.push(id);
@@ -267,12 +267,12 @@ impl Operator {
 
     /// Deletes some of the oldest records of the topic that everybody uses.
     async fn delete_records(&mut self) {
-        let key = self.scene.key(self.chance.below(self.scene.plan.partitions.into()) as u32);
+        let key = self.scene.key(self.rng.below(self.scene.plan.partitions.into()) as u32);
         let (start, end) = (self.scene.start_of(key), self.scene.book.oracle.borrow().topics.part(key).end);
-        let to = start + self.chance.below(end.saturating_sub(start) / 3 + 1);
+        let to = start + self.rng.below(end.saturating_sub(start) / 3 + 1);
         self.scene.book.oracle.borrow_mut().topics.trim_requested(key, to);
         let mut guide = Guide::new(&self.scene, "trimmer", key);
-        guide.connect_to(self.chance.below(self.scene.plan.nodes as u64) as usize);
+        guide.connect_to(self.rng.below(self.scene.plan.nodes as u64) as usize);
         for _ in 0..TRIES {
             let part = DeleteRecordsPartition::default()
                 .with_partition_index(key.number as i32)

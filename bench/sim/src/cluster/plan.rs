@@ -170,12 +170,12 @@ pub struct ClusterPlan {
 impl ClusterPlan {
     /// The plan of a seed. No node is gone for longer than `outage_max` at once.
     pub fn of(seed: u64, scenario: &'static ClusterScenario, outage_max: Duration) -> ClusterPlan {
-        let mut chance = Chance::of(seed, 0xc91a);
-        let cores = [1, 1, 1, 2, 2, 3, 4][chance.below(7) as usize];
-        let (partitions, producers) = (1 + chance.below(3) as u32, 1 + chance.below(2) as u32);
-        let large = [0, 0, 5, 20][chance.below(4) as usize];
-        let count = if scenario.kinds.is_empty() { 0 } else { chance.between(1, TROUBLES_MAX) };
-        let troubles = (0..count).map(|_| trouble(&mut chance, scenario.kinds, outage_max)).collect();
+        let mut rng = Chance::of(seed, 0xc91a);
+        let cores = [1, 1, 1, 2, 2, 3, 4][rng.below(7) as usize];
+        let (partitions, producers) = (1 + rng.below(3) as u32, 1 + rng.below(2) as u32);
+        let large = [0, 0, 5, 20][rng.below(4) as usize];
+        let count = if scenario.kinds.is_empty() { 0 } else { rng.between(1, TROUBLES_MAX) };
+        let troubles = (0..count).map(|_| trouble(&mut rng, scenario.kinds, outage_max)).collect();
         let mut plan = ClusterPlan {
             seed,
             scenario: scenario.name,
@@ -183,15 +183,15 @@ impl ClusterPlan {
             founders: None,
             changes: Vec::new(),
             cores,
-            is_new: chance.one_in(1, 12),
+            is_new: rng.one_in(1, 12),
             partitions,
             producers,
             large,
             is_heavy: false,
-            members: if chance.one_in(1, 2) { chance.between(1, 3) as u32 } else { 0 },
-            has_operator: chance.one_in(1, 2),
-            replicas_min: [1, 2, 2, 3][chance.below(4) as usize],
-            bit_rot_node: chance.below(NODES as u64) as usize,
+            members: if rng.one_in(1, 2) { rng.between(1, 3) as u32 } else { 0 },
+            has_operator: rng.one_in(1, 2),
+            replicas_min: [1, 2, 2, 3][rng.below(4) as usize],
+            bit_rot_node: rng.below(NODES as u64) as usize,
             is_one_by_one: false,
             apart: Duration::ZERO,
             are_slow: false,
@@ -208,7 +208,7 @@ impl ClusterPlan {
             troubles,
             except: Vec::new(),
         };
-        scenario.story.into_iter().for_each(|story| story(&mut chance, &mut plan));
+        scenario.story.into_iter().for_each(|story| story(&mut rng, &mut plan));
         // With one node in trouble nobody could write.
         plan.replicas_min = if plan.is_one_by_one { plan.replicas_min.min(2) } else { plan.replicas_min };
         plan
@@ -239,23 +239,23 @@ impl ClusterPlan {
     }
 }
 
-pub(super) fn trouble(chance: &mut Chance, kinds: &[Kind], outage_max: Duration) -> Trouble {
-    let kind = *chance.pick(kinds).expect("a scenario with troubles has kinds of them");
-    let whom = match chance.below(8) {
+pub(super) fn trouble(rng: &mut Chance, kinds: &[Kind], outage_max: Duration) -> Trouble {
+    let kind = *rng.pick(kinds).expect("a scenario with troubles has kinds of them");
+    let whom = match rng.below(8) {
         0..4 => Whom::Leader,
         4 => Whom::Coordinator,
-        _ => Whom::Node(chance.below(NODES as u64) as usize),
+        _ => Whom::Node(rng.below(NODES as u64) as usize),
     };
-    let path = ["/journal/", "/journal/", "/t/", "super"][chance.below(4) as usize].to_string();
-    let aim = Aim { path, changes: chance.skewed(1, 100), polls: chance.skewed(1, 200) };
+    let path = ["/journal/", "/journal/", "/t/", "super"][rng.below(4) as usize].to_string();
+    let aim = Aim { path, changes: rng.skewed(1, 100), polls: rng.skewed(1, 200) };
     Trouble {
-        after: Duration::from_millis(chance.skewed(1, QUIET_MS_MAX)),
+        after: Duration::from_millis(rng.skewed(1, QUIET_MS_MAX)),
         kind,
         whom,
-        other: 1 + chance.below(NODES as u64 - 1) as usize,
-        lasts: Duration::from_millis(chance.skewed(20, outage_max.as_millis() as u64)),
+        other: 1 + rng.below(NODES as u64 - 1) as usize,
+        lasts: Duration::from_millis(rng.skewed(20, outage_max.as_millis() as u64)),
         aim,
-        degree: chance.below(1_000) as u32,
+        degree: rng.below(1_000) as u32,
     }
 }
 

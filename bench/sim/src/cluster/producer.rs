@@ -57,7 +57,7 @@ pub(super) struct Producer {
     open: VecDeque<PendingBatch>,
     /// How long it waits after a refusal, at most.
     back_off_ms: u64,
-    chance: Chance,
+    rng: Chance,
     progress: Rc<Progress>,
 }
 
@@ -83,10 +83,10 @@ enum Turn {
 impl Producer {
     pub(super) fn new(scene: &Rc<Scene>, part: u32, number: u32) -> (Producer, Rc<Progress>) {
         let progress = Rc::new(Progress::default());
-        let mut chance = Chance::of(scene.plan.seed, 0x1000 + u64::from(number));
+        let mut rng = Chance::of(scene.plan.seed, 0x1000 + u64::from(number));
         let is_slow = match scene.plan.are_restless {
             true => number % 2 == 1,
-            false => !scene.plan.is_one_by_one && chance.one_in(1, 3),
+            false => !scene.plan.is_one_by_one && rng.one_in(1, 3),
         };
         let guide = Guide::new(scene, "producer", scene.key(part));
         let producer = Producer {
@@ -98,7 +98,7 @@ impl Producer {
             identity: None,
             next_sequence: 0,
             open: VecDeque::new(),
-            chance,
+            rng,
             progress: progress.clone(),
         };
         (producer, progress)
@@ -107,7 +107,7 @@ impl Producer {
     pub(super) async fn run(mut self) {
         while !self.scene.is_over() || (!self.open.is_empty() && !self.scene.book.has_violation()) {
             if !self.has_identity().await || self.round().await == Turn::Elsewhere {
-                let wait = self.chance.below(self.back_off_ms + 1);
+                let wait = self.rng.below(self.back_off_ms + 1);
                 self.scene.backend.sleep(Duration::from_millis(wait)).await;
                 let acked_at = Mono(self.progress.acked_at.get());
                 let is_loyal = self.scene.plan.are_loyal && acked_at.0 > 0;
@@ -118,11 +118,11 @@ impl Producer {
             // Among partitions under full load one is hardly written to.
             let plan = &self.scene.plan;
             let wait = match (plan.is_heavy, self.part) {
-                _ if plan.are_idle && self.number % 2 == 1 => self.chance.between(2_000, 5_000),
+                _ if plan.are_idle && self.number % 2 == 1 => self.rng.between(2_000, 5_000),
                 (true, 0) if plan.partitions > 1 => 1_000,
                 (true, _) => 150,
-                _ if plan.are_restless => self.chance.skewed(1, 60),
-                _ => self.chance.skewed(1, 250),
+                _ if plan.are_restless => self.rng.skewed(1, 60),
+                _ => self.rng.skewed(1, 250),
             };
             self.scene.backend.sleep(Duration::from_millis(wait)).await;
         }
@@ -131,7 +131,7 @@ impl Producer {
 
     /// Sends a few requests, one behind the other: first what is open, then something new.
     async fn round(&mut self) -> Turn {
-        let depth = self.chance.between(1, IN_FLIGHT_MAX) as usize;
+        let depth = self.rng.between(1, IN_FLIGHT_MAX) as usize;
         while self.open.len() < depth && !self.scene.is_over() {
             let pending = self.pack();
             self.open.push_back(pending);
@@ -210,15 +210,15 @@ impl Producer {
         let mut builder = BatchBuilder::new(1 << 20, Compression::None).expect("no codec is asked for");
         let sequence = self.next_sequence;
         builder.set_sequence(Sequence { producer_id, producer_epoch, base_sequence: sequence });
-        let is_large = self.scene.plan.is_heavy || self.chance.below(100) < self.scene.plan.large;
-        let count = if is_large { 1 } else { self.chance.skewed(1, RECORDS_MAX) };
+        let is_large = self.scene.plan.is_heavy || self.rng.below(100) < self.scene.plan.large;
+        let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
         let (now, wall) = (self.scene.backend.now().0, UnixMillis(self.scene.backend.wall_ms()));
         let mut ids = Vec::with_capacity(count as usize);
         for _ in 0..count {
             let len = match self.scene.plan.is_heavy {
                 true => LARGE_BYTES,
-                false => self.chance.skewed(VALUE_BYTES_MIN as u64, bytes_max),
+                false => self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max),
             };
             let key = self.scene.key(self.part);
             let (id, value) = self.scene.record(self.number, ProducerKind::Idempotent, key, len as usize);

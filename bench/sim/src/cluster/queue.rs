@@ -106,12 +106,12 @@ impl Queue {
     }
 
     async fn feed(self: Rc<Self>) {
-        let (mut guide, mut chance) = (guide(&self.scene, QUEUE), Chance::of(self.scene.plan.seed, 0x7001));
+        let (mut guide, mut rng) = (guide(&self.scene, QUEUE), Chance::of(self.scene.plan.seed, 0x7001));
         while !self.scene.is_over() {
-            if self.produce(&mut guide, chance.skewed(1, 8), chance.skewed(1, 20_000)).await.is_none() {
+            if self.produce(&mut guide, rng.skewed(1, 8), rng.skewed(1, 20_000)).await.is_none() {
                 guide.look_elsewhere().await;
             }
-            self.scene.backend.sleep(Duration::from_millis(chance.skewed(10, 200))).await;
+            self.scene.backend.sleep(Duration::from_millis(rng.skewed(10, 200))).await;
         }
         self.busy.update(|busy| busy - 1);
     }

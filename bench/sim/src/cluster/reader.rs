@@ -28,20 +28,20 @@ pub(super) const EARLIEST: i64 = -2;
 /// Reads on until nobody sends any more.
 pub(super) async fn follow(scene: Rc<Scene>, part: u32) {
     let mut guide = Guide::new(&scene, "reader", scene.key(part));
-    let mut chance = Chance::of(scene.plan.seed, 0x2000 + u64::from(part));
+    let mut rng = Chance::of(scene.plan.seed, 0x2000 + u64::from(part));
     let mut next = 0;
     while !scene.is_over() {
-        if chance.one_in(1, if scene.plan.are_restless { 2 } else { 10 }) {
+        if rng.one_in(1, if scene.plan.are_restless { 2 } else { 10 }) {
             // Metadata may be old: whoever is asked must know whether it leads.
-            guide.connect_to(chance.below(scene.plan.nodes as u64) as usize);
+            guide.connect_to(rng.below(scene.plan.nodes as u64) as usize);
         }
         // What an operator deletes is passed by.
         next = next.max(scene.start_of(guide.key()));
-        match fetch(&scene, &mut guide, next, chance.skewed(1, 1 << 18) as i32).await {
+        match fetch(&scene, &mut guide, next, rng.skewed(1, 1 << 18) as i32).await {
             Some((reached, _)) => next = reached,
             None => guide.look_elsewhere().await,
         }
-        let wait = chance.skewed(1, if scene.plan.are_restless { 30 } else { 250 });
+        let wait = rng.skewed(1, if scene.plan.are_restless { 30 } else { 250 });
         scene.backend.sleep(Duration::from_millis(wait)).await;
     }
 }
@@ -162,10 +162,10 @@ fn check_end(scene: &Scene, key: PartKey, node: usize, what: &str, known: u64, e
 pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
     let key = scene.key(part);
     let mut guide = Guide::new(&scene, "watcher", key);
-    let mut chance = Chance::of(scene.plan.seed, 0x3000 + u64::from(part));
+    let mut rng = Chance::of(scene.plan.seed, 0x3000 + u64::from(part));
     while !scene.is_over() {
-        guide.connect_to(chance.below(scene.plan.nodes as u64) as usize);
-        if chance.one_in(1, 3) {
+        guide.connect_to(rng.below(scene.plan.nodes as u64) as usize);
+        if rng.one_in(1, 3) {
             let known = scene.start_of(key);
             if let Some(start) = offset_of(&mut guide, EARLIEST).await {
                 check_start(&scene, key, guide.node(), known, start);
@@ -177,7 +177,7 @@ pub(super) async fn watch_ends(scene: Rc<Scene>, part: u32) {
                 check_end(&scene, key, guide.node(), "a look for the end", known, end);
             }
         }
-        let wait = chance.skewed(5, if scene.plan.are_restless { 30 } else { 400 });
+        let wait = rng.skewed(5, if scene.plan.are_restless { 30 } else { 400 });
         scene.backend.sleep(Duration::from_millis(wait)).await;
     }
 }

@@ -60,47 +60,46 @@ pub enum Change {
 
 /// The scenarios.
 pub(super) const SHAPES: [ClusterScenario; 4] = [
-    story("growing", "One node becomes three, four or five.", &KINDS, |chance, plan| {
-        let joins = vec![Change::Join; chance.between(2, 4) as usize];
-        reshape(chance, plan, 1, joins);
+    story("growing", "One node becomes three, four or five.", &KINDS, |rng, plan| {
+        let joins = vec![Change::Join; rng.between(2, 4) as usize];
+        reshape(rng, plan, 1, joins);
     }),
     story(
         "moving",
         "Partitions move, change their aim, turn back, and have one replica for a while.",
         &KINDS,
-        |chance, plan| {
-            let drawn = (0..3).map(|_| {
-                [Change::Move, Change::Move, Change::Single, Change::Drain][chance.below(4) as usize]
-            });
+        |rng, plan| {
+            let drawn = (0..3)
+                .map(|_| [Change::Move, Change::Move, Change::Single, Change::Drain][rng.below(4) as usize]);
             let changes = [Change::Join, Change::Join].into_iter().chain(drawn).collect();
-            reshape(chance, plan, REPLICAS, changes);
+            reshape(rng, plan, REPLICAS, changes);
         },
     ),
-    story("replacing", "Machine after machine leaves or dies, and new ones join.", &KINDS, |chance, plan| {
-        let changes = (0..chance.between(1, 3))
-            .flat_map(|_| [Change::Join, if chance.one_in(1, 2) { Change::Die } else { Change::Remove }])
+    story("replacing", "Machine after machine leaves or dies, and new ones join.", &KINDS, |rng, plan| {
+        let changes = (0..rng.between(1, 3))
+            .flat_map(|_| [Change::Join, if rng.one_in(1, 2) { Change::Die } else { Change::Remove }])
             .collect();
-        reshape(chance, plan, REPLICAS, changes);
+        reshape(rng, plan, REPLICAS, changes);
     }),
-    story("shrinking", "Three nodes become two or one, and three again.", &KINDS, |chance, plan| {
-        let fewer = chance.between(1, 2) as usize;
-        reshape(chance, plan, REPLICAS, [vec![Change::Remove; fewer], vec![Change::Join; fewer]].concat());
+    story("shrinking", "Three nodes become two or one, and three again.", &KINDS, |rng, plan| {
+        let fewer = rng.between(1, 2) as usize;
+        reshape(rng, plan, REPLICAS, [vec![Change::Remove; fewer], vec![Change::Join; fewer]].concat());
     }),
 ];
 
-fn reshape(chance: &mut Chance, plan: &mut ClusterPlan, founders: usize, changes: Vec<Change>) {
+fn reshape(rng: &mut Chance, plan: &mut ClusterPlan, founders: usize, changes: Vec<Change>) {
     plan.nodes = founders + changes.iter().filter(|change| **change == Change::Join).count();
     (plan.cores, plan.producers, plan.replicas_min, plan.large) =
         (plan.cores.min(2), 1, 1, plan.large.min(5));
-    plan.workers = if chance.one_in(1, 6) { 2 } else { 0 };
+    plan.workers = if rng.one_in(1, 6) { 2 } else { 0 };
     let spread = |_| {
-        let drawn = trouble(chance, &KINDS, OUTAGE_MAX);
+        let drawn = trouble(rng, &KINDS, OUTAGE_MAX);
         let whom = if matches!(drawn.whom, Whom::Node(_)) {
-            Whom::Node(chance.below(plan.nodes as u64) as usize)
+            Whom::Node(rng.below(plan.nodes as u64) as usize)
         } else {
             drawn.whom
         };
-        Trouble { after: Duration::from_millis(chance.between(100, 3_000)), whom, ..drawn }
+        Trouble { after: Duration::from_millis(rng.between(100, 3_000)), whom, ..drawn }
     };
     plan.troubles = (0..3 * changes.len()).map(spread).collect();
     (plan.founders, plan.changes) = (Some(founders), changes);
@@ -109,7 +108,7 @@ fn reshape(chance: &mut Chance, plan: &mut ClusterPlan, founders: usize, changes
 /// Who gives the orders.
 pub(super) struct Architect {
     scene: Rc<Scene>,
-    chance: Chance,
+    rng: Chance,
     /// The machine that joins next.
     next: usize,
 }
@@ -129,7 +128,7 @@ impl Architect {
     pub(super) fn new(scene: &Rc<Scene>) -> Architect {
         Architect {
             scene: scene.clone(),
-            chance: Chance::of(scene.plan.seed, 0xa5c1),
+            rng: Chance::of(scene.plan.seed, 0xa5c1),
             next: scene.plan.first_nodes(),
         }
     }
@@ -157,12 +156,12 @@ impl Architect {
     }
 
     async fn linger(&mut self) {
-        self.scene.wait(Duration::from_millis(self.chance.between(0, 2_500))).await;
+        self.scene.wait(Duration::from_millis(self.rng.between(0, 2_500))).await;
     }
 
     fn any_site(&mut self) -> usize {
         let used: Vec<usize> = self.scene.used().map(|site| site.number).collect();
-        used[self.chance.below(used.len() as u64) as usize]
+        used[self.rng.below(used.len() as u64) as usize]
     }
 
     async fn make(&mut self, change: Change) -> Option<()> {
@@ -219,12 +218,12 @@ impl Architect {
                 !metadata.topics.is_empty()
             })
             .await?;
-        let raft_group = self.chance.pick(&metadata.topics[0].partitions)?.group;
-        for turn in 0..self.chance.between(1, 3) {
-            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.chance.one_in(1, 2));
+        let raft_group = self.rng.pick(&metadata.topics[0].partitions)?.group;
+        for turn in 0..self.rng.between(1, 3) {
+            let (mut to, turns_back) = (Vec::new(), turn > 0 && self.rng.one_in(1, 2));
             while to.len() < replicas && !turns_back {
                 let (id, shard) =
-                    (node(self.any_site()), ShardId(self.chance.below(self.scene.plan.cores as u64) as u16));
+                    (node(self.any_site()), ShardId(self.rng.below(self.scene.plan.cores as u64) as u16));
                 to.retain(|(other, _)| *other != id);
                 to.push((id, Some(shard)));
             }

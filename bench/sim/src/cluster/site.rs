@@ -6,7 +6,7 @@ use super::scene::Scene;
 use crate::oracle::Invariant;
 use crate::run::DATA;
 use flumen_io::IoBackend;
-use flumen_io::mem::{Aim, Chance, ClusterMachine, Faults, MemBackend, MemProcess};
+use flumen_io::mem::{Aim, ClusterMachine, Faults, MemBackend, MemProcess, Rate};
 use flumen_model::node::limits::Limits;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Error, NodeId};
@@ -209,7 +209,7 @@ impl Site {
     pub(super) fn set_slow(&self, is_slow: bool) {
         self.change_faults(|faults| {
             let Slowness { files, per_million, most } = self.slowness;
-            faults.disk.slow = Chance::per_million(if is_slow { per_million } else { 0 }).on(&[files]);
+            faults.disk.slow = Rate::per_million(if is_slow { per_million } else { 0 }).on(&[files]);
             faults.disk.slow_most = most;
         });
     }

@@ -5,7 +5,7 @@ use super::guide::next_leader;
 use super::scene::Scene;
 use super::site::Site;
 use flumen_io::IoBackend;
-use flumen_io::mem::{Aim, Chance, Link, Pace};
+use flumen_io::mem::{Aim, Link, Pace, Rate};
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
@@ -258,11 +258,11 @@ impl Trouble {
             }
             Kind::Jitter => {
                 site.change_faults(|faults| {
-                    faults.clock.late_timer = Chance::per_million(100 * self.degree);
+                    faults.clock.late_timer = Rate::per_million(100 * self.degree);
                     faults.clock.late_timer_most = Duration::from_millis(400);
-                    faults.cores.stall = Chance::per_million(self.degree);
+                    faults.cores.stall = Rate::per_million(self.degree);
                     faults.cores.stall_most = Duration::from_millis(400);
-                    faults.cores.late_message = Chance::per_million(20 * self.degree);
+                    faults.cores.late_message = Rate::per_million(20 * self.degree);
                     faults.cores.late_message_most = Duration::from_millis(200);
                 });
                 scene.backend.sleep(lasts).await;

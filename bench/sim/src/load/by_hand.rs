@@ -57,9 +57,9 @@ impl ByHand {
     }
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> ByHandAtWork {
-        let chance = Chance::of(shared.lock().plan.seed, (incarnation << 8) + u64::from(self.number));
+        let rng = Chance::of(shared.lock().plan.seed, (incarnation << 8) + u64::from(self.number));
         let rpc = NativeClient::new(backend, "by-hand");
-        ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, chance }
+        ByHandAtWork { own: self.clone(), backend: backend.clone(), shared: shared.clone(), rpc, rng }
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -81,7 +81,7 @@ pub(crate) struct ByHandAtWork {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl ByHandAtWork {
@@ -91,16 +91,14 @@ impl ByHandAtWork {
             self.repeat(&place).await;
         }
         while self.shared.step() {
-            if let Some(place) =
-                some_place(&self.shared, &mut self.chance).filter(|place| self.is_mine(place))
-            {
-                match self.chance.below(8) {
+            if let Some(place) = some_place(&self.shared, &mut self.rng).filter(|place| self.is_mine(place)) {
+                match self.rng.below(8) {
                     0 => self.repeat(&place).await,
                     1 => self.leave_a_gap(&place).await,
                     _ => drop(self.send_next(&place).await),
                 }
             }
-            let wait = self.chance.skewed(1, 60);
+            let wait = self.rng.skewed(1, 60);
             self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }

@@ -21,39 +21,39 @@ pub(crate) struct Fetcher {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl Fetcher {
     pub(crate) fn new(backend: &MemBackend, shared: &Shared, incarnation: u64) -> Fetcher {
-        let chance = Chance::of(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
+        let rng = Chance::of(shared.lock().plan.seed, (incarnation << 8) + 0xfe);
         Fetcher {
             backend: backend.clone(),
             shared: shared.clone(),
             rpc: NativeClient::new(backend, "fetcher"),
-            chance,
+            rng,
         }
     }
 
     pub(crate) async fn run(&mut self) {
         while self.shared.step() {
-            if let Some(place) = some_place(&self.shared, &mut self.chance) {
-                match self.chance.below(7) {
+            if let Some(place) = some_place(&self.shared, &mut self.rng) {
+                match self.rng.below(7) {
                     0 => self.seek_by_time(&place).await,
                     1 => self.commit_by_hand(&place).await,
                     _ => self.fetch_somewhere(&place).await,
                 }
             }
-            let wait = self.chance.skewed(1, 60);
+            let wait = self.rng.skewed(1, 60);
             self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     async fn fetch_somewhere(&mut self, place: &Place) {
         let end = self.shared.lock().oracle.topics.part(place.key).end;
-        let offset = self.chance.below(end + 3);
-        let bytes_max = self.chance.skewed(1, 1 << 20) as u32;
-        let wait_ms = if self.chance.one_in(1, 4) { self.chance.below(2_000) as u32 } else { 0 };
+        let offset = self.rng.below(end + 3);
+        let bytes_max = self.rng.skewed(1, 1 << 20) as u32;
+        let wait_ms = if self.rng.one_in(1, 4) { self.rng.below(2_000) as u32 } else { 0 };
         drop(self.fetch(place, offset, bytes_max, wait_ms).await);
     }
 
@@ -87,7 +87,7 @@ impl Fetcher {
     async fn commit_by_hand(&mut self, place: &Place) {
         let to = {
             let mut sim = self.shared.lock();
-            let to = self.chance.below(sim.oracle.topics.part(place.key).end + 1);
+            let to = self.rng.below(sim.oracle.topics.part(place.key).end + 1);
             // Whoever sets it by hand may set it anywhere.
             sim.oracle.subscriptions.delivered(BY_HAND, place.key, to);
             sim.oracle.subscriptions.requested(BY_HAND, place.key, to);
@@ -109,7 +109,7 @@ impl Fetcher {
     /// The first batch that has a record of a time or later: it has one, and what lies before it is older. The node
     /// names the record itself.
     async fn seek_by_time(&mut self, place: &Place) {
-        let time = self.backend.wall_ms() - self.chance.skewed(1, 60_000) as i64;
+        let time = self.backend.wall_ms() - self.rng.skewed(1, 60_000) as i64;
         let before = self.shared.lock().oracle.topics.part(place.key).end;
         let request = ListOffsetsRequest { group: place.raft_group, of: OffsetOf::Time(UnixMillis(time)) };
         let Response::Ok(reply) = self.rpc.request(place.shard, &request).await else { return };

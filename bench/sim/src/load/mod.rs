@@ -48,9 +48,9 @@ pub(crate) fn places(shared: &Shared) -> Vec<Place> {
 }
 
 /// One of them.
-pub(crate) fn some_place(shared: &Shared, chance: &mut Chance) -> Option<Place> {
+pub(crate) fn some_place(shared: &Shared, rng: &mut Chance) -> Option<Place> {
     let places = places(shared);
-    chance.pick(&places).cloned()
+    rng.pick(&places).cloned()
 }
 
 /// How clients behave: as the defaults, with waits that fit simulated lives.

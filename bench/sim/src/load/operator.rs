@@ -23,7 +23,7 @@ pub(crate) struct Operator {
     backend: MemBackend,
     shared: Shared,
     rpc: NativeClient,
-    chance: Chance,
+    rng: Chance,
 }
 
 fn pairs(settings: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -44,19 +44,19 @@ fn is_certain(error: &Error) -> bool {
 
 impl Operator {
     pub(crate) fn new(backend: &MemBackend, shared: &Shared, state: u64) -> Operator {
-        let chance = Chance::of(shared.lock().plan.seed, (state << 8) + 0x0b);
+        let rng = Chance::of(shared.lock().plan.seed, (state << 8) + 0x0b);
         Operator {
             backend: backend.clone(),
             shared: shared.clone(),
             rpc: NativeClient::new(backend, "operator"),
-            chance,
+            rng,
         }
     }
 
     pub(crate) async fn run(&mut self) {
         while self.shared.step() {
             let live = self.shared.lock().oracle.topics.live().count();
-            match self.chance.below(20) {
+            match self.rng.below(20) {
                 _ if live < TOPICS_MIN => self.create().await,
                 0 => self.create().await,
                 1 => self.delete().await,
@@ -66,15 +66,15 @@ impl Operator {
                 10 => self.verify_one().await,
                 _ => {}
             }
-            let wait = self.chance.skewed(1, 400);
+            let wait = self.rng.skewed(1, 400);
             self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
 
     /// Lets the node die, at times, while it does what is asked for next.
     fn doom(&mut self) {
-        let polls = self.chance.skewed(1, 500);
-        let soon = self.chance.one_in(1, 12);
+        let polls = self.rng.skewed(1, 500);
+        let soon = self.rng.one_in(1, 12);
         let mut sim = self.shared.lock();
         if sim.killed_during_request && !sim.doomed && soon {
             sim.doomed = true;
@@ -84,16 +84,16 @@ impl Operator {
     }
 
     async fn create(&mut self) {
-        let name = format!("t{}", self.chance.below(NAMES));
+        let name = format!("t{}", self.rng.below(NAMES));
         let taken = self.shared.lock().oracle.topics.current(&name).map(|run| (run.key, run.state));
         if let Some((key, state)) = taken {
             return self.settle(key, &name, state).await;
         }
         let wish = Wish {
-            partitions: self.chance.between(1, PARTITIONS_MAX) as u32,
-            bounded: self.chance.one_in(1, 3),
-            memory: self.chance.one_in(1, 5),
-            append_time: self.chance.one_in(1, 6),
+            partitions: self.rng.between(1, PARTITIONS_MAX) as u32,
+            bounded: self.rng.one_in(1, 3),
+            memory: self.rng.one_in(1, 5),
+            append_time: self.rng.one_in(1, 6),
         };
         let mut settings = vec![("retention.ms", "-1"), ("segment.bytes", "262144")];
         if wish.bounded {
@@ -141,11 +141,11 @@ impl Operator {
         let some = {
             let sim = self.shared.lock();
             let live: Vec<_> = sim.oracle.topics.live().map(|run| (run.key, run.name.clone())).collect();
-            self.chance.pick(&live).cloned()
+            self.rng.pick(&live).cloned()
         };
         if let Some((key, name)) = some {
             self.delete_run(key, name).await;
-            if self.chance.one_in(1, 2) {
+            if self.rng.one_in(1, 2) {
                 self.create().await;
             }
         }
@@ -176,8 +176,8 @@ impl Operator {
     }
 
     async fn alter(&mut self) {
-        let Some(place) = some_place(&self.shared, &mut self.chance) else { return };
-        let change = match self.chance.below(4) {
+        let Some(place) = some_place(&self.shared, &mut self.rng) else { return };
+        let change = match self.rng.below(4) {
             0 => ("retention.bytes", "400000"),
             1 => ("retention.ms", "8000"),
             2 => ("retention.bytes", "-1"),
@@ -199,11 +199,11 @@ impl Operator {
     }
 
     async fn trim(&mut self) {
-        let Some(place) = some_place(&self.shared, &mut self.chance) else { return };
+        let Some(place) = some_place(&self.shared, &mut self.rng) else { return };
         let to = {
             let mut sim = self.shared.lock();
             let part = sim.oracle.topics.part(place.key);
-            let to = self.chance.between(part.log_start, part.end.max(part.log_start));
+            let to = self.rng.between(part.log_start, part.end.max(part.log_start));
             sim.oracle.topics.trim_requested(place.key, to);
             to
         };
@@ -222,7 +222,7 @@ impl Operator {
 
     /// Looks at what people look at.
     async fn look(&mut self) {
-        match self.chance.below(3) {
+        match self.rng.below(3) {
             0 => self.list().await,
             1 => self.look_at_memory().await,
             _ => drop(self.rpc.request(ShardId(0), &ListSubscriptionsRequest {}).await),
@@ -232,7 +232,7 @@ impl Operator {
     async fn look_at_memory(&mut self) {
         let (shard, limits) = {
             let plan = &self.shared.lock().plan;
-            (ShardId(self.chance.below(u64::from(plan.shards)) as u16), plan.limits())
+            (ShardId(self.rng.below(u64::from(plan.shards)) as u16), plan.limits())
         };
         let Response::Ok(status) = self.rpc.request(shard, &StatusRequest {}).await else { return };
         let Some(cached_bytes) = number(&status.json, "cached_bytes") else { return };
@@ -249,7 +249,7 @@ impl Operator {
     }
 
     async fn verify_one(&mut self) {
-        let Some(place) = some_place(&self.shared, &mut self.chance) else { return };
+        let Some(place) = some_place(&self.shared, &mut self.rng) else { return };
         verify::partition(&mut self.rpc, &self.backend, &self.shared, &place, false).await;
     }
 

@@ -36,18 +36,18 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(crate) fn new(client: Client, number: u32, plan: &Plan) -> Producer {
-        let mut chance = Chance::of(plan.seed, 0x9d0 + u64::from(number));
+        let mut rng = Chance::of(plan.seed, 0x9d0 + u64::from(number));
         let kind = match client {
             Client::Idempotent(_) => ProducerKind::Idempotent,
             Client::Plain => ProducerKind::InOrder,
             _ => ProducerKind::Free,
         };
-        let acks = match (client, chance.below(4)) {
+        let acks = match (client, rng.below(4)) {
             (Client::Free, 0) => Acks::None,
             (_, 1) => Acks::Leader,
             _ => Acks::Quorum,
         };
-        let compression = match chance.below(8) {
+        let compression = match rng.below(8) {
             0..5 => Compression::None,
             5..7 => Compression::Lz4,
             _ => Compression::Zstd,
@@ -55,13 +55,13 @@ impl Producer {
         let producer = ProducerSettings {
             acks,
             idempotence: kind == ProducerKind::Idempotent,
-            linger: Duration::from_millis([0, 0, 2, 20][chance.below(4) as usize]),
-            batch_bytes: [4 * 1024, 32 * 1024, 256 * 1024][chance.below(3) as usize],
+            linger: Duration::from_millis([0, 0, 2, 20][rng.below(4) as usize]),
+            batch_bytes: [4 * 1024, 32 * 1024, 256 * 1024][rng.below(3) as usize],
             compression,
             batches_in_flight_max: if kind == ProducerKind::InOrder { 1 } else { 5 },
             buffer_bytes_max: 4 << 20,
         };
-        let engine = ProducerEngine::new(settings("producer", chance.next()), producer);
+        let engine = ProducerEngine::new(settings("producer", rng.next()), producer);
         let held = Held::new(engine.expect("settings that fit each other"));
         Producer { held, number, kind, acks, client }
     }
@@ -73,7 +73,7 @@ impl Producer {
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            chance: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
+            rng: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
         }
     }
 }
@@ -84,22 +84,22 @@ pub(crate) struct ProducerAtWork {
     driver: Rc<Driver<ProducerEngine>>,
     backend: MemBackend,
     shared: Shared,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl ProducerAtWork {
     pub(crate) async fn run(&mut self) {
         while self.shared.step() {
-            match self.chance.below(40) {
+            match self.rng.below(40) {
                 0 => self.driver.act(|engine, _| engine.flush(FLUSH_TAG)),
                 1 => {
-                    let wait = self.chance.skewed(1, 3_000);
+                    let wait = self.rng.skewed(1, 3_000);
                     self.backend.sleep(Duration::from_millis(wait)).await;
                 }
                 _ => self.send_burst(),
             }
             self.take_fates();
-            let wait = self.chance.skewed(1, 40);
+            let wait = self.rng.skewed(1, 40);
             self.driver.wait_for_change(Duration::from_millis(wait)).await;
             self.take_fates();
         }
@@ -126,18 +126,18 @@ impl ProducerAtWork {
         if !self.driver.act(|engine, _| engine.has_room()) {
             return self.shared.count("client waits for room", 1);
         }
-        let quiet_too = self.chance.one_in(1, 100);
+        let quiet_too = self.rng.one_in(1, 100);
         let names: Vec<(String, u32)> = {
             let sim = self.shared.lock();
             let live = sim.oracle.topics.live().filter(|run| quiet_too || !is_quiet(run.key));
             live.map(|run| (run.name.clone(), run.wish.partitions)).collect()
         };
-        let Some((topic, partitions)) = self.chance.pick(&names).cloned() else { return };
-        let count = self.chance.skewed(1, BURST_MAX);
-        let explicit = self.chance.one_in(1, 3).then(|| self.chance.below(u64::from(partitions)) as u32);
+        let Some((topic, partitions)) = self.rng.pick(&names).cloned() else { return };
+        let count = self.rng.skewed(1, BURST_MAX);
+        let explicit = self.rng.one_in(1, 3).then(|| self.rng.below(u64::from(partitions)) as u32);
         for _ in 0..count {
             let len = self.record_bytes();
-            let key = self.chance.one_in(1, 3).then(|| format!("key-{}", self.chance.below(9)));
+            let key = self.rng.one_in(1, 3).then(|| format!("key-{}", self.rng.below(9)));
             self.send(&topic, explicit, key.as_deref(), len);
             if len > LARGE_BYTES as usize / 2 {
                 break;
@@ -152,12 +152,12 @@ impl ProducerAtWork {
             let plan = &self.shared.lock().plan;
             (plan.large, plan.record_bytes_max())
         };
-        let most = match self.chance.below(100) {
+        let most = match self.rng.below(100) {
             draw if draw >= large => SMALL_BYTES,
             0 => largest,
             _ => LARGE_BYTES,
         };
-        self.chance.skewed(VALUE_BYTES_MIN as u64, most) as usize
+        self.rng.skewed(VALUE_BYTES_MIN as u64, most) as usize
     }
 
     fn send(&mut self, topic: &str, number: Option<u32>, key: Option<&str>, len: usize) {

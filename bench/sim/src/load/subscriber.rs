@@ -41,14 +41,14 @@ pub(crate) struct Subscriber {
     number: u32,
 }
 
-fn engine(name: Option<&str>, chance: &mut Chance) -> SubscriberEngine {
+fn engine(name: Option<&str>, rng: &mut Chance) -> SubscriberEngine {
     let subscriber = SubscriberSettings {
         name: name.map(str::to_string),
         start: Start::Earliest,
         out_of_range: OutOfRange::Earliest,
-        credit_bytes: [2_000, 60_000, 1_000_000][chance.below(3) as usize],
+        credit_bytes: [2_000, 60_000, 1_000_000][rng.below(3) as usize],
     };
-    let engine = SubscriberEngine::new(settings("subscriber", chance.next()), subscriber);
+    let engine = SubscriberEngine::new(settings("subscriber", rng.next()), subscriber);
     engine.expect("settings that fit each other")
 }
 
@@ -58,8 +58,8 @@ impl Subscriber {
             Client::Subscriber(one) => Some(format!("s{one}")),
             _ => None,
         };
-        let mut chance = Chance::of(plan.seed, 0x5b0 + u64::from(number));
-        let held = Held::new(engine(name.as_deref(), &mut chance));
+        let mut rng = Chance::of(plan.seed, 0x5b0 + u64::from(number));
+        let held = Held::new(engine(name.as_deref(), &mut rng));
         Subscriber { held, state: Arc::default(), name, number }
     }
 
@@ -70,7 +70,7 @@ impl Subscriber {
             driver: Driver::start(backend, self.held.clone()),
             backend: backend.clone(),
             shared: shared.clone(),
-            chance: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
+            rng: Chance::of(seed, (incarnation << 8) + u64::from(self.number)),
         };
         if at_work.state().reader.is_none() {
             at_work.begin_reading();
@@ -85,7 +85,7 @@ pub(crate) struct SubscriberAtWork {
     driver: Rc<Driver<SubscriberEngine>>,
     backend: MemBackend,
     shared: Shared,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl SubscriberAtWork {
@@ -105,12 +105,12 @@ impl SubscriberAtWork {
 
     pub(crate) async fn run(&mut self) {
         while self.shared.step() {
-            match self.chance.below(30) {
+            match self.rng.below(30) {
                 0..=1 => self.commit(),
                 2 => self.seek(),
-                3 if self.chance.one_in(1, 4) => self.restart(),
+                3 if self.rng.one_in(1, 4) => self.restart(),
                 4 => {
-                    let wait = self.chance.skewed(1, 3_000);
+                    let wait = self.rng.skewed(1, 3_000);
                     self.backend.sleep(Duration::from_millis(wait)).await;
                 }
                 _ => self.read_some(),
@@ -120,7 +120,7 @@ impl SubscriberAtWork {
             }
             self.take_commit();
             self.watch_topics();
-            let wait = self.chance.skewed(1, 60);
+            let wait = self.rng.skewed(1, 60);
             self.driver.wait_for_change(Duration::from_millis(wait)).await;
         }
     }
@@ -204,13 +204,13 @@ impl SubscriberAtWork {
         }
         self.shared.count("subscribers begun", 1);
         self.driver.stop();
-        self.own.held.renew(engine(self.own.name.as_deref(), &mut self.chance));
+        self.own.held.renew(engine(self.own.name.as_deref(), &mut self.rng));
         self.driver = Driver::start(&self.backend, self.own.held.clone());
         self.begin_reading();
     }
 
     fn read_some(&mut self) {
-        let most = self.chance.skewed(1, READS_MAX);
+        let most = self.rng.skewed(1, READS_MAX);
         let mut reads = Vec::new();
         self.driver.act(|engine, now| {
             while (reads.len() as u64) < most
@@ -284,12 +284,12 @@ impl SubscriberAtWork {
             return;
         }
         let positions = self.driver.act(|engine, _| engine.positions());
-        let Some((topic, number, offset)) = self.chance.pick(&positions).cloned() else { return };
-        let (back, wall) = (self.chance.below(offset.0 + 10), self.backend.wall_ms());
-        let to = match self.chance.below(5) {
+        let Some((topic, number, offset)) = self.rng.pick(&positions).cloned() else { return };
+        let (back, wall) = (self.rng.below(offset.0 + 10), self.backend.wall_ms());
+        let to = match self.rng.below(5) {
             0 => Start::Earliest,
             1 => Start::Latest,
-            2 => Start::Time(UnixMillis(wall - self.chance.below(20_000) as i64)),
+            2 => Start::Time(UnixMillis(wall - self.rng.below(20_000) as i64)),
             _ => Start::Offset(Offset(back)),
         };
         self.shared.count("seeks", 1);

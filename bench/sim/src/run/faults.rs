@@ -4,7 +4,7 @@ use crate::chance::Chance;
 use crate::plan::Plan;
 use crate::scenario::Fault;
 use flumen_io::mem::{
-    Chance as Rate, ClockFaults, CoreFaults, DiskFaults, FaultCounts, Faults, FileChance, NetFaults, Pace,
+    ClockFaults, CoreFaults, DiskFaults, FaultCounts, Faults, FileRate, NetFaults, Pace, Rate,
 };
 use std::time::Duration;
 
@@ -38,10 +38,10 @@ pub const FIRES: [(Fault, &[&str]); 10] = [
 const LIES_MAX: u64 = 3;
 
 /// The faults of one life.
-pub fn of(plan: &Plan, chance: &mut Chance) -> Faults {
+pub fn of(plan: &Plan, rng: &mut Chance) -> Faults {
     // Drawn for every fault, switched on or not, so that shrinking changes one thing at a time.
-    let bad = [1, 3, 10][chance.below(3) as usize];
-    let slow_on = [None, Some("/journal/"), Some("/t/")][chance.below(3) as usize];
+    let bad = [1, 3, 10][rng.below(3) as usize];
+    let slow_on = [None, Some("/journal/"), Some("/t/")][rng.below(3) as usize];
     Faults {
         disk: disk(plan, bad, slow_on),
         net: if plan.has(Fault::Network) { net(bad) } else { NetFaults::default() },
@@ -50,13 +50,13 @@ pub fn of(plan: &Plan, chance: &mut Chance) -> Faults {
     }
 }
 
-fn when(on: bool, rate: Rate) -> FileChance {
-    if on { rate.into() } else { FileChance::default() }
+fn when(on: bool, rate: Rate) -> FileRate {
+    if on { rate.into() } else { FileRate::default() }
 }
 
 /// Operations that are slow: a few of all, or many of those on one kind of file, so that what waits for them is long in
 /// coming while everything else goes on.
-fn slow(bad: u32, slow_on: Option<&str>) -> FileChance {
+fn slow(bad: u32, slow_on: Option<&str>) -> FileRate {
     match slow_on {
         None => Rate::per_million(4_000 * bad).into(),
         Some(path) => Rate::per_million(20_000 * bad).on(&[path]),
@@ -75,12 +75,12 @@ fn disk(plan: &Plan, bad: u32, slow_on: Option<&str>) -> DiskFaults {
         page_cache: plan.seed % 2 == 1,
         flush_error: when(errors, Rate::per_million(2_000 * bad)),
         dir_flush_error: when(errors, Rate::per_million(20_000 * bad)),
-        slow: if plan.has(Fault::SlowDisk) { slow(bad, slow_on) } else { FileChance::default() },
+        slow: if plan.has(Fault::SlowDisk) { slow(bad, slow_on) } else { FileRate::default() },
         slow_most: Duration::from_secs(1),
         // A log that waits for a descriptor is slow, too, and nothing else.
         exhausted_open: match plan.has(Fault::SlowDisk) {
             true => Rate::per_million(20_000 * bad).on(&["/t/", "/trash"]),
-            false => FileChance::default(),
+            false => FileRate::default(),
         },
         // Lives are short: most that serve must meet a disk without room, and its return.
         squeeze: if full { Pace::every(Duration::from_millis(800) / bad) } else { Pace::default() },

@@ -54,7 +54,7 @@ struct Course {
     world: MemWorld,
     shared: Shared,
     crew: Crew,
-    chance: Chance,
+    rng: Chance,
     trace: u64,
     events: u64,
     served: bool,
@@ -69,7 +69,7 @@ pub fn run(plan: &Plan, event_log: EventLog) -> Verdict {
         plan: plan.clone(),
         world: MemWorld::new(),
         crew: Crew::of(plan),
-        chance: Chance::of(plan.seed, 0x11fe),
+        rng: Chance::of(plan.seed, 0x11fe),
         shared: shared.clone(),
         trace: 0,
         events: 0,
@@ -114,39 +114,39 @@ impl Course {
     }
 
     fn draw_incarnation(&mut self, number: u64, last: bool) -> Incarnation {
-        let seed = self.chance.next();
+        let seed = self.rng.next();
         let dies = self.plan.has(Fault::Kill) || self.plan.has(Fault::PowerLoss);
-        let early = self.plan.has(Fault::KillInRecovery) && self.chance.one_in(1, 3);
+        let early = self.plan.has(Fault::KillInRecovery) && self.rng.one_in(1, 3);
         let polls_max = if early { 1_000 } else { self.plan.polls_max };
-        let polls = self.chance.skewed(10, polls_max);
-        let is_killed = !last && dies && self.chance.one_in(7, 10);
-        let killed_during_request = is_killed && self.chance.one_in(1, 3);
+        let polls = self.rng.skewed(10, polls_max);
+        let is_killed = !last && dies && self.rng.one_in(7, 10);
+        let killed_during_request = is_killed && self.rng.one_in(1, 3);
         let aim = self.draw_aim();
-        let kill = if self.chance.one_in(1, 2) { Kill::Change(aim) } else { Kill::Polls(polls) };
+        let kill = if self.rng.one_in(1, 2) { Kill::Change(aim) } else { Kill::Polls(polls) };
         let kill = (is_killed && !killed_during_request).then_some(kill);
-        let settled = self.chance.one_in(1, 2);
-        let peace = self.chance.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
+        let settled = self.rng.one_in(1, 2);
+        let peace = self.rng.one_in(1, 2) && !last && !is_killed && self.plan.can_heal();
         let leave = if last || peace || settled { Leave::Settled } else { Leave::Abruptly };
-        let under_load = leave == Leave::Abruptly && self.chance.one_in(2, 3);
+        let under_load = leave == Leave::Abruptly && self.rng.one_in(2, 3);
         Incarnation { number, last, seed, kill, leave, peace, under_load, killed_during_request }
     }
 
     /// A change of the disk behind which the process dies: where one thing must be durable before another, a kill at any
     /// poll hardly ever comes between the two.
     fn draw_aim(&mut self) -> Aim {
-        let file = self.chance.below(JOURNAL_FILES as u64);
-        let (path, changes_max) = match self.chance.below(4) {
+        let file = self.rng.below(JOURNAL_FILES as u64);
+        let (path, changes_max) = match self.rng.below(4) {
             0 => ("/journal/".to_string(), 1_000),
             // The ring has come to this file: its headers, and the first writes behind them.
             1 => (format!("/journal/J{file:04}"), 8),
             // Segments: written, flushed, deleted.
             _ => ("/t/".to_string(), 500),
         };
-        Aim { path, changes: self.chance.skewed(1, changes_max), polls: self.chance.skewed(1, 500) }
+        Aim { path, changes: self.rng.skewed(1, changes_max), polls: self.rng.skewed(1, 500) }
     }
 
     fn run_incarnation(&mut self, incarnation: Incarnation) -> End {
-        let faults = if incarnation.last { None } else { Some(faults::of(&self.plan, &mut self.chance)) };
+        let faults = if incarnation.last { None } else { Some(faults::of(&self.plan, &mut self.rng)) };
         self.world.set_faults(faults.unwrap_or_default());
         self.shared.log(0, || format!("life {} begins: {incarnation:?}", incarnation.number));
         let mut end =
@@ -171,9 +171,9 @@ impl Course {
         // The life's faults say what a power loss does; nobody else meets them.
         if crashed
             && self.plan.has(Fault::PowerLoss)
-            && (!self.plan.has(Fault::Kill) || self.chance.one_in(2, 3))
+            && (!self.plan.has(Fault::Kill) || self.rng.one_in(2, 3))
         {
-            self.world.crash(self.chance.next());
+            self.world.crash(self.rng.next());
             self.shared.count("fault: power loss", 1);
         } else if crashed {
             self.shared.count("fault: kill", 1);
@@ -189,7 +189,7 @@ impl Course {
         // Whoever does not come back because of damage, and says so, will not come back after the next start either.
         self.refused = end.failed && !end.served && self.plan.has_corruption();
         self.shared.count("nodes that refused a damaged directory", u64::from(self.refused));
-        if self.chance.one_in(1, 2) {
+        if self.rng.one_in(1, 2) {
             self.check();
         }
         if injects_bit_rot {
@@ -200,7 +200,7 @@ impl Course {
     /// `check` on the directory: a crash is no damage.
     fn check(&mut self) {
         self.shared.count("checks", 1);
-        let seed = self.chance.next();
+        let seed = self.rng.next();
         match check(MemMachine::new(self.world.clone(), seed), DATA.into(), self.plan.limits()) {
             Ok(report) => {
                 let whole = report.corruption.is_empty()
@@ -224,14 +224,14 @@ impl Course {
 
     /// Single bytes go bad on the device.
     fn inject_bit_rot(&mut self) {
-        if self.chance.one_in(1, 2) {
+        if self.rng.one_in(1, 2) {
             self.corrupt_recent_writes();
         }
         let files: Vec<_> = self.world.files().into_iter().filter(|(_, size)| *size > 0).collect();
-        for _ in 0..self.chance.between(1, CORRUPT_BYTES_MAX) {
-            let Some((path, size)) = self.chance.pick(&files).cloned() else { return };
+        for _ in 0..self.rng.between(1, CORRUPT_BYTES_MAX) {
+            let Some((path, size)) = self.rng.pick(&files).cloned() else { return };
             // The beginning of a file is more often in use than its end.
-            let position = self.chance.skewed(1, size) - 1;
+            let position = self.rng.skewed(1, size) - 1;
             self.flip_bit(&path, position);
         }
     }
@@ -240,23 +240,23 @@ impl Course {
     /// other in a file. The newest stays, or nothing would tell that they were there.
     fn corrupt_recent_writes(&mut self) {
         let written = self.world.written();
-        let Some((path, _)) = self.chance.pick(&written) else { return };
+        let Some((path, _)) = self.rng.pick(&written) else { return };
         let places: Vec<_> =
             written.iter().filter(|(other, _)| other == path).map(|(_, place)| place).collect();
-        let newest = self.chance.between(1, places.len() as u64) as usize;
-        let scratched = self.chance.skewed(1, SCRATCHED_WRITES_MAX) as usize;
+        let newest = self.rng.between(1, places.len() as u64) as usize;
+        let scratched = self.rng.skewed(1, SCRATCHED_WRITES_MAX) as usize;
         for place in places.into_iter().skip(newest).take(scratched) {
-            let position = self.chance.between(place.start, place.end - 1);
+            let position = self.rng.between(place.start, place.end - 1);
             self.flip_bit(path, position);
         }
     }
 
     fn flip_bit(&mut self, path: &Path, position: u64) {
-        let mask = 1 << self.chance.below(8);
+        let mask = 1 << self.rng.below(8);
         if self.world.corrupt(path, position, mask).is_ok() {
             self.shared.count("fault: rot between lives", 1);
             self.shared.log(0, || format!("a byte of {} rots at {position}", path.display()));
-            if path.extension().is_some_and(|kind| kind == "log") && self.chance.one_in(1, 2) {
+            if path.extension().is_some_and(|kind| kind == "log") && self.rng.one_in(1, 2) {
                 self.corrupt_index_entry(&path.with_extension("idx"), position);
             }
         }
@@ -265,7 +265,7 @@ impl Course {
     /// What proves a segment's damaged chunk goes bad too: its entry in the index (FORMAT-segments.md).
     fn corrupt_index_entry(&mut self, index: &Path, position: u64) {
         let entry = (1 << 12) + (position >> 16) * 64;
-        let place = entry + self.chance.below(64);
+        let place = entry + self.rng.below(64);
         if self.world.corrupt(index, place, 1).is_ok() {
             self.shared.count("fault: rot of a chunk and its proof", 1);
             self.shared.log(0, || format!("a byte of {} rots at {place}", index.display()));

@@ -8,7 +8,7 @@ use super::listener::CoreListener;
 use super::machine::CoreConfig;
 use super::stream::{CoreParts, CoreStream};
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking, senses};
+use crate::real::{blocking, clock};
 use crate::traits::{self, Access, Buf, IoBackend, Lock, Mono, PathKind, Space};
 use std::future::Future;
 use std::io;
@@ -66,15 +66,15 @@ impl IoBackend for CoreBackend {
     }
 
     fn now(&self) -> Mono {
-        senses::mono()
+        clock::mono()
     }
 
     fn wall_ms(&self) -> i64 {
-        senses::wall_ms()
+        clock::wall_ms()
     }
 
     fn entropy(&self) -> u64 {
-        senses::entropy()
+        clock::entropy()
     }
 
     fn spawn<T: 'static>(
@@ -85,7 +85,7 @@ impl IoBackend for CoreBackend {
     }
 
     fn sleep(&self, wait: Duration) -> impl Future<Output = ()> + 'static {
-        self.running.sleep_until(senses::mono().plus(wait))
+        self.running.sleep_until(clock::mono().plus(wait))
     }
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {

@@ -15,7 +15,7 @@ use super::spin::Spin;
 use super::timers::{self, Timers};
 use super::wake::{self, WakeQueue};
 use crate::check::OnDrop;
-use crate::real::senses::mono;
+use crate::real::clock::mono;
 use crate::traits::Mono;
 use async_task::Task;
 use pin_project_lite::pin_project;

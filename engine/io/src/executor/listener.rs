@@ -6,7 +6,7 @@ use super::reactor::{Direction, Interest};
 use super::stream::CoreStream;
 use crate::check;
 use crate::local::{Either, Notify, select2};
-use crate::real::senses::mono;
+use crate::real::clock::mono;
 use crate::real::socket::{self, EXHAUSTED_WAIT, is_exhausted, is_of_one_connection};
 use crate::traits::Listener;
 use std::cell::{Cell, RefCell};

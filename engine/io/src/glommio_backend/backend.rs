@@ -10,7 +10,7 @@ use super::probe;
 use super::stream::{GlommioParts, GlommioStream};
 use crate::local::Notify;
 use crate::real::cores::DsyncMethod;
-use crate::real::{blocking as calls, senses};
+use crate::real::{blocking as calls, clock};
 use crate::traits::{Access, Buf, Core, IoBackend, Lock, Mono, PathKind, Space};
 use flumen_model::node::limits::BLOCK_BYTES;
 use glommio::timer::Timer;
@@ -129,15 +129,15 @@ impl IoBackend for GlommioBackend {
     }
 
     fn now(&self) -> Mono {
-        senses::mono()
+        clock::mono()
     }
 
     fn wall_ms(&self) -> i64 {
-        senses::wall_ms()
+        clock::wall_ms()
     }
 
     fn entropy(&self) -> u64 {
-        senses::entropy()
+        clock::entropy()
     }
 
     fn spawn<T: 'static>(

@@ -5,10 +5,10 @@ use super::channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 use super::clock::CoreClock;
 use super::disk::Disk;
 use super::disk_faults::Target;
-use super::fate::{Fate, Fault};
 use super::file::{MemBuf, MemFile};
-use super::net::{ConnectMishap, Net};
-use super::pipe::{End, Luck};
+use super::injector::{Fault, FaultInjector};
+use super::net::{ConnectFault, Net};
+use super::pipe::{End, Exposure};
 use super::process::{Process, ProcessId};
 use super::stream::{MemListener, MemParts, MemStream};
 use super::trace::What;
@@ -45,7 +45,7 @@ pub struct MemBackend(pub(super) Rc<Inner>);
 
 impl MemBackend {
     pub(super) fn new(process: Rc<Process>, world: MemWorld, core: Core) -> MemBackend {
-        let clock = CoreClock::draw(&process.fate, core.0, world.0.uptime.get());
+        let clock = CoreClock::draw(&process.injector, core.0, world.0.uptime.get());
         MemBackend(Rc::new(Inner { process, world, core, clock }))
     }
 
@@ -91,12 +91,12 @@ impl MemBackend {
         let process = &self.0.process;
         let there = self.net().delay();
         Sleep::new(process.clone(), there).await;
-        let luck = self.net().luck(address);
-        let mishap = self.net().connect_mishap(luck);
-        let end = match mishap {
-            None => self.dial(address, luck).await,
-            Some(ConnectMishap::Refused) => Err(io::ErrorKind::ConnectionRefused.into()),
-            Some(ConnectMishap::Lost(wait)) => {
+        let exposure = self.net().exposure(address);
+        let fault = self.net().connect_fault(exposure);
+        let end = match fault {
+            None => self.dial(address, exposure).await,
+            Some(ConnectFault::Refused) => Err(io::ErrorKind::ConnectionRefused.into()),
+            Some(ConnectFault::Lost(wait)) => {
                 Sleep::new(process.clone(), wait.as_nanos() as u64).await;
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -106,12 +106,12 @@ impl MemBackend {
         end
     }
 
-    async fn dial(&self, address: SocketAddr, luck: Luck) -> io::Result<End> {
+    async fn dial(&self, address: SocketAddr, exposure: Exposure) -> io::Result<End> {
         match &self.0.world.0.place {
-            None => self.net().connect(address, luck),
+            None => self.net().connect(address, exposure),
             Some(place) => {
                 let limit = self.net().connect_timeout();
-                place.dial(&self.0.process, address, luck, limit).await
+                place.dial(&self.0.process, address, exposure, limit).await
             }
         }
     }
@@ -135,7 +135,7 @@ impl MemBackend {
             }
             let wait = backend.disk_op(Target::Path(&target), NAME_NANOS, 0, move |disk| effect(disk, &path));
             let result = wait.await;
-            backend.0.world.0.fate.log_event(|| {
+            backend.0.world.0.injector.log_event(|| {
                 let failed = result.as_ref().err().map(|e| format!(": {e}")).unwrap_or_default();
                 format!("{what} {}{failed}", target.display())
             });
@@ -145,13 +145,13 @@ impl MemBackend {
 }
 
 /// How late a timer fires, in nanoseconds.
-fn timer_lateness(fate: &Fate) -> u64 {
-    let chance = fate.faults().clock.late_timer;
-    if !fate.draws(Fault::LateTimer, chance) {
+fn timer_lateness(injector: &FaultInjector) -> u64 {
+    let rate = injector.faults().clock.late_timer;
+    if !injector.draws(Fault::LateTimer, rate) {
         return 0;
     }
-    let nanos = fate.tail_nanos(Fault::LateTimer, fate.faults().clock.late_timer_most);
-    fate.happened(Fault::LateTimer, nanos, || format!("{} ms late", nanos / 1_000_000));
+    let nanos = injector.tail_nanos(Fault::LateTimer, injector.faults().clock.late_timer_most);
+    injector.happened(Fault::LateTimer, nanos, || format!("{} ms late", nanos / 1_000_000));
     nanos
 }
 
@@ -186,7 +186,7 @@ impl IoBackend for MemBackend {
     }
 
     fn wall_ms(&self) -> i64 {
-        self.0.world.0.wall.read(&self.0.process.fate)
+        self.0.world.0.wall.read(&self.0.process.injector)
     }
 
     fn entropy(&self) -> u64 {
@@ -202,7 +202,7 @@ impl IoBackend for MemBackend {
 
     fn sleep(&self, wait: Duration) -> impl Future<Output = ()> + 'static {
         let nanos = self.0.clock.simulated(wait.as_nanos().min(u128::from(u64::MAX)) as u64);
-        let nanos = nanos.saturating_add(timer_lateness(&self.0.process.fate));
+        let nanos = nanos.saturating_add(timer_lateness(&self.0.process.injector));
         Sleep::new(self.0.process.clone(), nanos)
     }
 
@@ -308,8 +308,8 @@ impl IoBackend for MemBackend {
         async move {
             backend.0.process.trace.event(What::Connect, u64::from(address.port()), 0);
             let end = backend.reach(address).await;
-            backend.0.process.fate.log_event(|| match &end {
-                Ok(end) => format!("connect to {address}: connection {}", end.luck().id),
+            backend.0.process.injector.log_event(|| match &end {
+                Ok(end) => format!("connect to {address}: connection {}", end.exposure().id),
                 Err(e) => format!("connect to {address}: {e}"),
             });
             Ok(MemStream::new(backend, end?))

@@ -1,7 +1,7 @@
 //! Channels between simulated cores: bounded, ordered, connected from both sides before either may use them.
 //! Values may be late, never lost and never out of order.
 
-use super::fate::Fault;
+use super::injector::Fault;
 use super::process::Process;
 use crate::traits::{Receiver, Sender, TrySend};
 use std::collections::VecDeque;
@@ -149,13 +149,13 @@ impl<T> MemRxHalf<T> {
 
 /// How late a value is, in nanoseconds.
 fn lateness(process: &Process) -> u64 {
-    let fate = &process.fate;
-    let chance = fate.faults().cores.late_message;
-    if !fate.draws(Fault::LateMessage, chance) {
+    let injector = &process.injector;
+    let rate = injector.faults().cores.late_message;
+    if !injector.draws(Fault::LateMessage, rate) {
         return 0;
     }
-    let nanos = fate.tail_nanos(Fault::LateMessage, fate.faults().cores.late_message_most);
-    fate.happened(Fault::LateMessage, nanos, || format!("{} ms late", nanos / 1_000_000));
+    let nanos = injector.tail_nanos(Fault::LateMessage, injector.faults().cores.late_message_most);
+    injector.happened(Fault::LateMessage, nanos, || format!("{} ms late", nanos / 1_000_000));
     nanos
 }
 

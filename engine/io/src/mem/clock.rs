@@ -1,7 +1,7 @@
 //! The clocks of the simulated machine: a wall clock that may jump, and each core's own monotonic clock that may
 //! be ahead and drift. Reads the one simulated time that the executor keeps; never moves it.
 
-use super::fate::{Fate, Fault};
+use super::injector::{Fault, FaultInjector};
 use std::cell::Cell;
 
 /// The wall clock of the first simulated boot: 2025-01-01.
@@ -21,12 +21,15 @@ pub(super) struct WallClock {
 
 impl WallClock {
     /// Milliseconds since the Unix epoch, as far as this clock knows. Jumps when it is time to.
-    pub(super) fn read(&self, fate: &Fate) -> i64 {
-        let jump = fate.faults().clock.wall_jump;
-        if fate.is_due(Fault::WallJump, jump) {
-            self.jump(fate);
+    pub(super) fn read(&self, injector: &FaultInjector) -> i64 {
+        let jump = injector.faults().clock.wall_jump;
+        if injector.is_due(Fault::WallJump, jump) {
+            self.jump(injector);
         }
-        WALL_START_MS + (fate.now() / 1_000_000) as i64 + self.error_ms.get() + self.drift_ms(fate.now())
+        WALL_START_MS
+            + (injector.now() / 1_000_000) as i64
+            + self.error_ms.get()
+            + self.drift_ms(injector.now())
     }
 
     fn drift_ms(&self, now: u64) -> i64 {
@@ -42,12 +45,12 @@ impl WallClock {
         self.drifts_since.set(now);
     }
 
-    fn jump(&self, fate: &Fate) {
-        let most = fate.faults().clock.wall_error_most;
-        let error = (fate.tail_nanos(Fault::WallJump, most) / 1_000_000) as i64;
-        let error = if fate.coin(Fault::WallJump) { error } else { -error };
+    fn jump(&self, injector: &FaultInjector) {
+        let most = injector.faults().clock.wall_error_most;
+        let error = (injector.tail_nanos(Fault::WallJump, most) / 1_000_000) as i64;
+        let error = if injector.coin(Fault::WallJump) { error } else { -error };
         let before = self.error_ms.replace(error);
-        fate.happened(Fault::WallJump, error as u64, || format!("{} ms, to {error} ms", error - before));
+        injector.happened(Fault::WallJump, error as u64, || format!("{} ms, to {error} ms", error - before));
     }
 }
 
@@ -61,17 +64,17 @@ pub(super) struct CoreClock {
 
 impl CoreClock {
     /// Draws how far a core's clock is off, when a run begins, on a machine whose clocks are all ahead by `uptime`.
-    pub(super) fn draw(fate: &Fate, core: usize, uptime: u64) -> CoreClock {
+    pub(super) fn draw(injector: &FaultInjector, core: usize, uptime: u64) -> CoreClock {
         let (ahead_most, drift_most) = {
-            let faults = fate.faults();
+            let faults = injector.faults();
             let ahead = faults.clock.core_ahead_most.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
             (ahead, u64::from(faults.clock.core_drift_ppm_most.min(DRIFT_PPM_MOST)))
         };
-        let mut clock = CoreClock { start: fate.now(), ahead: 0, drift_ppm: 0 };
+        let mut clock = CoreClock { start: injector.now(), ahead: 0, drift_ppm: 0 };
         if (ahead_most, drift_most) != (0, 0) {
-            clock.ahead = fate.below(Fault::CoreClock, ahead_most + 1);
-            clock.drift_ppm = fate.below(Fault::CoreClock, 2 * drift_most + 1) as i64 - drift_most as i64;
-            fate.happened(Fault::CoreClock, clock.ahead, || {
+            clock.ahead = injector.below(Fault::CoreClock, ahead_most + 1);
+            clock.drift_ppm = injector.below(Fault::CoreClock, 2 * drift_most + 1) as i64 - drift_most as i64;
+            injector.happened(Fault::CoreClock, clock.ahead, || {
                 format!("core {core} is {} ns ahead and drifts {} ppm", clock.ahead, clock.drift_ppm)
             });
         }

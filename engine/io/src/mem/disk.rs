@@ -3,7 +3,7 @@
 
 use super::content::{Content, Loss, SECTOR_BYTES, Shape};
 use super::disk_faults::{Landing, Target};
-use super::fate::{Fate, Fault};
+use super::injector::{Fault, FaultInjector};
 use super::names::{Inode, Node, Tree};
 use super::process::ProcessId;
 use super::rng::Rng;
@@ -79,7 +79,7 @@ fn is_open(open: &Descriptors, inode: Inode) -> bool {
 #[derive(Debug)]
 pub(super) struct Disk {
     rng: Rng,
-    pub(super) fate: Rc<Fate>,
+    pub(super) injector: Rc<FaultInjector>,
     pub(super) tree: Tree,
     pub(super) files: BTreeMap<Inode, Content>,
     pub(super) open: Descriptors,
@@ -108,10 +108,10 @@ fn eio() -> io::Error {
 }
 
 impl Disk {
-    pub(super) fn new(rng: Rng, fate: Rc<Fate>) -> Disk {
+    pub(super) fn new(rng: Rng, injector: Rc<FaultInjector>) -> Disk {
         Disk {
             rng,
-            fate,
+            injector,
             tree: Tree::default(),
             files: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -142,7 +142,7 @@ impl Disk {
     /// How long an operation that begins now takes, in nanoseconds: a base and the transfer, at about 2 GB/s.
     pub(super) fn delay(&mut self, target: Target<'_>, base_nanos: u64, bytes: usize) -> u64 {
         self.pass_time();
-        let hangs = self.hangs_until.saturating_sub(self.fate.now());
+        let hangs = self.hangs_until.saturating_sub(self.injector.now());
         hangs + self.slowness(target) + base_nanos + self.rng.below(base_nanos) + bytes as u64 / 2
     }
 
@@ -220,7 +220,7 @@ impl Disk {
         let is_limited = self.space_limit.is_some() || self.squeeze.is_some();
         if is_limited && missing > 0 && missing > self.space().free {
             if self.squeeze.is_some() {
-                self.fate.happened(Fault::NoSpace, missing, || format!("{missing} bytes do not fit"));
+                self.injector.happened(Fault::NoSpace, missing, || format!("{missing} bytes do not fit"));
             }
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
@@ -234,7 +234,7 @@ impl Disk {
 
     /// Writes a line of the story about a file, if anybody wants one.
     fn log_event(&self, inode: Inode, what: impl FnOnce() -> String) {
-        self.fate.log_event(|| {
+        self.injector.log_event(|| {
             let path = self.tree.path_of(inode);
             let name = path.map_or_else(|| format!("(file {inode})"), |path| path.display().to_string());
             format!("{name}: {}", what())
@@ -288,7 +288,7 @@ impl Disk {
             return (Err(e), write.bytes);
         }
         if self.take_asked(DiskOp::Write, |tree| tree.path_of(write.inode)) || self.write_fails(&write) {
-            match write.durable && self.fate.faults().disk.page_cache {
+            match write.durable && self.injector.faults().disk.page_cache {
                 true => self.content(write.inode).write_to_cache_only(write.position, &write.bytes),
                 false => self.write_some(&write),
             }
@@ -336,7 +336,7 @@ impl Disk {
             }
         }
         let is_torn = written > 0 && written < write.bytes.len() / SECTOR_BYTES;
-        self.fate.count(Fault::TornWrite, u64::from(is_torn));
+        self.injector.count(Fault::TornWrite, u64::from(is_torn));
     }
 
     pub(super) fn read(&mut self, inode: Inode, position: u64, len: usize) -> io::Result<Vec<u8>> {
@@ -428,17 +428,17 @@ impl Disk {
 
     /// Power loss.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
-        let shaped = self.fate.faults().disk.shaped_crashes;
+        let shaped = self.injector.faults().disk.shaped_crashes;
         let shape = if shaped { Shape::draw(rng, self.seq) } else { Shape::EachSector };
-        self.fate.count(Fault::Crash, 1);
-        self.fate.log_event(|| format!("CRASH of the machine: keeps {shape:?} of what was not durable"));
+        self.injector.count(Fault::Crash, 1);
+        self.injector.log_event(|| format!("CRASH of the machine: keeps {shape:?} of what was not durable"));
         let lost = self.tree.crash(rng);
-        self.fate.count(Fault::CrashLostName, lost);
+        self.injector.count(Fault::CrashLostName, lost);
         for content in self.files.values_mut() {
             let Loss { torn, reordered, old_versions } = content.crash(rng, shape);
-            self.fate.count(Fault::TornWrite, torn);
-            self.fate.count(Fault::CrashReordered, u64::from(reordered));
-            self.fate.count(Fault::CrashOldVersion, old_versions);
+            self.injector.count(Fault::TornWrite, torn);
+            self.injector.count(Fault::CrashReordered, u64::from(reordered));
+            self.injector.count(Fault::CrashOldVersion, old_versions);
         }
         self.lose_names();
         self.sweep();
@@ -455,8 +455,8 @@ impl Disk {
     }
 
     /// Another disk with the same files. What is in flight is not on it.
-    pub(super) fn copy(&self, rng: Rng, fate: Rc<Fate>) -> Disk {
-        let mut copy = Disk::new(rng, fate);
+    pub(super) fn copy(&self, rng: Rng, injector: Rc<FaultInjector>) -> Disk {
+        let mut copy = Disk::new(rng, injector);
         (copy.tree, copy.files, copy.seq) = (self.tree.clone(), self.files.clone(), self.seq);
         copy.files.values_mut().for_each(Content::abandon_flushes);
         copy

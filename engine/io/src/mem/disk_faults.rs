@@ -3,8 +3,8 @@
 
 use super::content::SECTOR_BYTES;
 use super::disk::{Disk, InFlight};
-use super::fate::{Fault, is_among};
-use super::faults::{DiskFaults, FileChance};
+use super::faults::{DiskFaults, FileRate};
+use super::injector::{Fault, is_among};
 use super::names::{Inode, Node};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
@@ -42,12 +42,12 @@ impl Disk {
     pub(super) fn meets(
         &self,
         fault: Fault,
-        chance: impl FnOnce(&DiskFaults) -> &FileChance,
+        rate: impl FnOnce(&DiskFaults) -> &FileRate,
         target: Target<'_>,
     ) -> Option<PathBuf> {
-        let faults = self.fate.faults();
-        let FileChance { chance, paths } = chance(&faults.disk);
-        if !self.fate.draws(fault, *chance) {
+        let faults = self.injector.faults();
+        let FileRate { rate, paths } = rate(&faults.disk);
+        if !self.injector.draws(fault, *rate) {
             return None;
         }
         self.target_path(target).filter(|path| is_among(path, paths))
@@ -56,28 +56,29 @@ impl Disk {
     /// How much longer than usual an operation takes, in nanoseconds.
     pub(super) fn slowness(&self, target: Target<'_>) -> u64 {
         let Some(path) = self.meets(Fault::Slow, |disk| &disk.slow, target) else { return 0 };
-        let nanos = self.fate.tail_nanos(Fault::Slow, self.fate.faults().disk.slow_most);
-        self.fate.happened(Fault::Slow, nanos, || format!("{} ms on {}", nanos / 1_000_000, path.display()));
+        let nanos = self.injector.tail_nanos(Fault::Slow, self.injector.faults().disk.slow_most);
+        self.injector
+            .happened(Fault::Slow, nanos, || format!("{} ms on {}", nanos / 1_000_000, path.display()));
         nanos
     }
 
     /// Does what time has brought: rot, and a change of the free space.
     pub(super) fn pass_time(&mut self) {
         let (bit_rot, squeeze) = {
-            let faults = self.fate.faults();
+            let faults = self.injector.faults();
             (faults.disk.bit_rot, faults.disk.squeeze)
         };
-        for _ in 0..self.fate.times_due(Fault::BitRot, bit_rot, BIT_FLIPS_PER_OP_MAX) {
+        for _ in 0..self.injector.times_due(Fault::BitRot, bit_rot, BIT_FLIPS_PER_OP_MAX) {
             self.flip_random_bit();
         }
-        if self.fate.is_due(Fault::Squeeze, squeeze) {
+        if self.injector.is_due(Fault::Squeeze, squeeze) {
             self.turn_squeeze();
         }
     }
 
     /// New faults are in force.
     pub(super) fn faults_changed(&mut self) {
-        let faults = self.fate.faults();
+        let faults = self.injector.faults();
         if faults.disk.squeeze.every.is_zero() {
             self.squeeze = None;
         }
@@ -91,12 +92,13 @@ impl Disk {
         self.squeeze = match self.squeeze {
             Some(_) => None,
             None => {
-                let free = self.fate.below(Fault::Squeeze, self.fate.faults().disk.squeeze_free_most + 1);
+                let free =
+                    self.injector.below(Fault::Squeeze, self.injector.faults().disk.squeeze_free_most + 1);
                 Some(self.used().saturating_add(free))
             }
         };
         let limit = self.squeeze.unwrap_or(u64::MAX);
-        self.fate.happened(Fault::Squeeze, limit, || match self.squeeze {
+        self.injector.happened(Fault::Squeeze, limit, || match self.squeeze {
             Some(limit) => format!("the disk holds {limit} bytes"),
             None => "the space is back".to_owned(),
         });
@@ -104,25 +106,26 @@ impl Disk {
 
     /// Flips one bit of one durable sector of one file, if there is any that may be hit.
     fn flip_random_bit(&mut self) {
-        let paths = self.fate.faults().disk.bit_rot_paths.clone();
+        let paths = self.injector.faults().disk.bit_rot_paths.clone();
         let mut files = self.tree.files();
         files
             .retain(|(path, inode)| is_among(path, &paths) && self.content(*inode).durable_page(0).is_some());
         if files.is_empty() {
             return;
         }
-        let (path, inode) = files.swap_remove(self.fate.below(Fault::BitRot, files.len() as u64) as usize);
+        let (path, inode) =
+            files.swap_remove(self.injector.below(Fault::BitRot, files.len() as u64) as usize);
         let pages = self.size(inode).div_ceil(BLOCK_BYTES as u64).max(1);
-        let page = self.fate.below(Fault::BitRot, pages);
+        let page = self.injector.below(Fault::BitRot, pages);
         let Some(page) = self.content(inode).durable_page(page) else { return };
-        let position = page * BLOCK_BYTES as u64 + self.fate.below(Fault::BitRot, BLOCK_BYTES as u64);
-        let mask = 1 << self.fate.below(Fault::BitRot, 8);
-        if position >= self.size(inode) || !self.fate.may_corrupt(&path, position, 1) {
+        let position = page * BLOCK_BYTES as u64 + self.injector.below(Fault::BitRot, BLOCK_BYTES as u64);
+        let mask = 1 << self.injector.below(Fault::BitRot, 8);
+        if position >= self.size(inode) || !self.injector.may_corrupt(&path, position, 1) {
             return;
         }
         self.content(inode).flip_durable_bits(position, mask);
-        self.fate.happened(Fault::BitRot, position, || format!("{} at {position}", path.display()));
-        self.fate.record_corruption(Fault::BitRot, path, position, 1);
+        self.injector.happened(Fault::BitRot, position, || format!("{} at {position}", path.display()));
+        self.injector.record_corruption(Fault::BitRot, path, position, 1);
     }
 
     /// Where a write lands. Only one within the file may go astray, so that sizes stay true.
@@ -133,12 +136,12 @@ impl Disk {
         }
         let target = Target::File(write.inode);
         if let Some(path) = self.meets(Fault::LostWrite, |disk| &disk.lost_write, target)
-            && self.fate.may_corrupt(&path, write.position, len)
+            && self.injector.may_corrupt(&path, write.position, len)
         {
-            self.fate.happened(Fault::LostWrite, write.position, || {
+            self.injector.happened(Fault::LostWrite, write.position, || {
                 format!("{} at {} + {len}", path.display(), write.position)
             });
-            self.fate.record_corruption(Fault::LostWrite, path, write.position, len);
+            self.injector.record_corruption(Fault::LostWrite, path, write.position, len);
             return Landing::Nowhere;
         }
         match self.meets(Fault::MisdirectedWrite, |disk| &disk.misdirected_write, target) {
@@ -151,29 +154,29 @@ impl Disk {
         let len = write.bytes.len() as u64;
         let (other_path, inode) = self.victim(write.inode, &path, len)?;
         let last_block = (self.size(inode) - len) / BLOCK_BYTES as u64;
-        let position = self.fate.below(Fault::MisdirectedWrite, last_block + 1) * BLOCK_BYTES as u64;
+        let position = self.injector.below(Fault::MisdirectedWrite, last_block + 1) * BLOCK_BYTES as u64;
         if (inode, position) == (write.inode, write.position)
-            || !self.fate.may_corrupt(&path, write.position, len)
-            || !self.fate.may_corrupt(&other_path, position, len)
+            || !self.injector.may_corrupt(&path, write.position, len)
+            || !self.injector.may_corrupt(&other_path, position, len)
         {
             return None;
         }
-        self.fate.happened(Fault::MisdirectedWrite, position, || {
+        self.injector.happened(Fault::MisdirectedWrite, position, || {
             let (path, other_path) = (path.display(), other_path.display());
             format!("{path} at {} + {len} went to {other_path} at {position}", write.position)
         });
-        self.fate.record_corruption(Fault::MisdirectedWrite, path, write.position, len);
-        self.fate.record_corruption(Fault::MisdirectedWrite, other_path, position, len);
+        self.injector.record_corruption(Fault::MisdirectedWrite, path, write.position, len);
+        self.injector.record_corruption(Fault::MisdirectedWrite, other_path, position, len);
         Some(Landing::At(inode, position))
     }
 
     /// The same file as often as another of its directory, if that one holds so many bytes.
     fn victim(&mut self, inode: Inode, path: &Path, len: u64) -> Option<(PathBuf, Inode)> {
         let same = (path.to_owned(), inode);
-        if self.fate.coin(Fault::MisdirectedWrite) {
+        if self.injector.coin(Fault::MisdirectedWrite) {
             return Some(same);
         }
-        let paths = self.fate.faults().disk.misdirected_write.paths.clone();
+        let paths = self.injector.faults().disk.misdirected_write.paths.clone();
         let mut others: Vec<(PathBuf, Inode)> = Vec::new();
         for other in self.tree.list(path.parent()?).ok()? {
             if let Ok(Node::File(inode)) = self.tree.find(&other)
@@ -183,7 +186,7 @@ impl Disk {
                 others.push((other, inode));
             }
         }
-        let place = self.fate.below(Fault::MisdirectedWrite, others.len().max(1) as u64) as usize;
+        let place = self.injector.below(Fault::MisdirectedWrite, others.len().max(1) as u64) as usize;
         Some(others.into_iter().nth(place).unwrap_or(same))
     }
 
@@ -194,12 +197,13 @@ impl Disk {
             self.mark_bad_under(inode, path, position, len);
         }
         if self.content(inode).is_bad(position, len) {
-            self.fate.happened(Fault::BadSectorRead, position, || format!("at {position} + {len}"));
+            self.injector.happened(Fault::BadSectorRead, position, || format!("at {position} + {len}"));
             return true;
         }
         let failed = self.meets(Fault::ReadError, |disk| &disk.read_error, target);
         if let Some(path) = &failed {
-            self.fate.happened(Fault::ReadError, position, || format!("{} at {position}", path.display()));
+            self.injector
+                .happened(Fault::ReadError, position, || format!("{} at {position}", path.display()));
         }
         failed.is_some()
     }
@@ -209,23 +213,23 @@ impl Disk {
         if held == 0 {
             return;
         }
-        let first = self.fate.below(Fault::BadSectors, held);
-        let count = 1 + self.fate.below(Fault::BadSectors, BAD_SECTORS_MAX.min(held - first));
+        let first = self.injector.below(Fault::BadSectors, held);
+        let count = 1 + self.injector.below(Fault::BadSectors, BAD_SECTORS_MAX.min(held - first));
         let at = position + first * SECTOR_BYTES as u64;
         let bytes = count * SECTOR_BYTES as u64;
-        if !self.fate.may_corrupt(&path, at, bytes) {
+        if !self.injector.may_corrupt(&path, at, bytes) {
             return;
         }
         self.content(inode).mark_bad(at / SECTOR_BYTES as u64, count);
-        self.fate.happened(Fault::BadSectors, at, || format!("{} at {at} + {bytes}", path.display()));
-        self.fate.record_corruption(Fault::BadSectors, path, at, bytes);
+        self.injector.happened(Fault::BadSectors, at, || format!("{} at {at} + {bytes}", path.display()));
+        self.injector.record_corruption(Fault::BadSectors, path, at, bytes);
     }
 
     /// Whether an open finds no descriptor.
     pub(super) fn open_fails(&self, path: &Path) -> bool {
         let failed = self.meets(Fault::ExhaustedOpen, |disk| &disk.exhausted_open, Target::Path(path));
         if let Some(path) = &failed {
-            self.fate.happened(Fault::ExhaustedOpen, 0, || path.display().to_string());
+            self.injector.happened(Fault::ExhaustedOpen, 0, || path.display().to_string());
         }
         failed.is_some()
     }
@@ -235,7 +239,7 @@ impl Disk {
         let target = Target::File(write.inode);
         let failed = self.meets(Fault::WriteError, |disk| &disk.write_error, target);
         if let Some(path) = &failed {
-            self.fate.happened(Fault::WriteError, write.position, || {
+            self.injector.happened(Fault::WriteError, write.position, || {
                 format!("{} at {} + {}", path.display(), write.position, write.bytes.len())
             });
         }
@@ -249,23 +253,23 @@ impl Disk {
             _ => self.meets(fault, |disk| &disk.flush_error, target),
         };
         if let Some(path) = &failed {
-            self.fate.happened(fault, 0, || path.display().to_string());
+            self.injector.happened(fault, 0, || path.display().to_string());
         }
         failed.is_some()
     }
 
     /// After a power loss: durable names that are gone all the same.
     pub(super) fn lose_names(&mut self) {
-        let FileChance { chance, paths } = self.fate.faults().disk.vanished_name.clone();
+        let FileRate { rate, paths } = self.injector.faults().disk.vanished_name.clone();
         for (path, inode) in self.tree.files() {
             let size = self.size(inode);
             if is_among(&path, &paths)
-                && self.fate.draws(Fault::VanishedName, chance)
-                && self.fate.may_corrupt(&path, 0, size)
+                && self.injector.draws(Fault::VanishedName, rate)
+                && self.injector.may_corrupt(&path, 0, size)
             {
                 self.tree.lose(&path);
-                self.fate.happened(Fault::VanishedName, 0, || path.display().to_string());
-                self.fate.record_corruption(Fault::VanishedName, path, 0, size);
+                self.injector.happened(Fault::VanishedName, 0, || path.display().to_string());
+                self.injector.record_corruption(Fault::VanishedName, path, 0, size);
             }
         }
     }

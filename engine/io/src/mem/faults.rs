@@ -6,42 +6,42 @@ use std::time::Duration;
 
 /// How often something befalls an operation, and how often at most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Chance {
+pub struct Rate {
     /// Of a million operations, so many are hit. Zero is never, a million always.
     pub per_million: u32,
     /// At most so many in the life of the world; `None` is no bound.
     pub most: Option<u64>,
 }
 
-impl Chance {
+impl Rate {
     /// Hits so many of a million, without a bound.
-    pub fn per_million(per_million: u32) -> Chance {
-        Chance { per_million, most: None }
+    pub fn per_million(per_million: u32) -> Rate {
+        Rate { per_million, most: None }
     }
 
     /// Hits at most so many in the life of the world.
-    pub fn at_most(self, most: u64) -> Chance {
-        Chance { most: Some(most), ..self }
+    pub fn at_most(self, most: u64) -> Rate {
+        Rate { most: Some(most), ..self }
     }
 
     /// Hits only files whose path contains one of these.
-    pub fn on(self, paths: &[&str]) -> FileChance {
-        FileChance { chance: self, paths: paths.iter().map(|path| (*path).to_owned()).collect() }
+    pub fn on(self, paths: &[&str]) -> FileRate {
+        FileRate { rate: self, paths: paths.iter().map(|path| (*path).to_owned()).collect() }
     }
 }
 
 /// How often something befalls an operation on files, and on which.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FileChance {
+pub struct FileRate {
     /// How often, counted over the operations on the files that `paths` names.
-    pub chance: Chance,
+    pub rate: Rate,
     /// Hits only files whose path contains one of these; empty is every file.
     pub paths: Vec<String>,
 }
 
-impl From<Chance> for FileChance {
-    fn from(chance: Chance) -> FileChance {
-        FileChance { chance, paths: Vec::new() }
+impl From<Rate> for FileRate {
+    fn from(rate: Rate) -> FileRate {
+        FileRate { rate, paths: Vec::new() }
     }
 }
 
@@ -89,36 +89,36 @@ pub struct DiskFaults {
     /// several times while not durable may come back in any of its versions.
     pub shaped_crashes: bool,
     /// A power loss forgets a durable name of a file. Counted over the names at each power loss. Lasting.
-    pub vanished_name: FileChance,
+    pub vanished_name: FileRate,
     /// A write is acknowledged and lands whole at another block of the same file, or of another file in the same
     /// directory; what it should have written stays as it was. Never grows a file. Lasting.
-    pub misdirected_write: FileChance,
+    pub misdirected_write: FileRate,
     /// A write is acknowledged and never happens. Lasting.
-    pub lost_write: FileChance,
+    pub lost_write: FileRate,
     /// Bits of durable sectors flip, one at a time. Lasting.
     pub bit_rot: Pace,
     /// Rot hits only files whose path contains one of these; empty is every file.
     pub bit_rot_paths: Vec<String>,
     /// A read fails with `EIO`; the next may succeed.
-    pub read_error: FileChance,
+    pub read_error: FileRate,
     /// Up to 8 sectors under a read go bad: every read that touches them fails with `EIO` until they are written
     /// again. Lasting.
-    pub bad_sectors: FileChance,
+    pub bad_sectors: FileRate,
     /// A write fails with `EIO` after some of its sectors were written, none of them durable.
-    pub write_error: FileChance,
+    pub write_error: FileRate,
     /// The filesystem has no direct I/O, so a durable write that fails is a failed flush: all of it stays readable until
     /// [`crate::File::drop_cache`], and no later flush makes it durable.
     pub page_cache: bool,
     /// A flush of a file fails with `EIO`. What it should have covered is never sure to be durable, though a later
     /// flush may succeed and lies (Linux marks the pages clean).
-    pub flush_error: FileChance,
+    pub flush_error: FileRate,
     /// A file cannot be opened, nor a directory listed or flushed, for want of a descriptor (`EMFILE`). Nothing was changed,
     /// and the next try may succeed.
-    pub exhausted_open: FileChance,
+    pub exhausted_open: FileRate,
     /// A flush of a directory fails with `EIO`: its names are not sure before a later one succeeds.
-    pub dir_flush_error: FileChance,
+    pub dir_flush_error: FileRate,
     /// An operation takes much longer.
-    pub slow: FileChance,
+    pub slow: FileRate,
     /// How much longer at most; the time is drawn with a heavy tail from 1 ms on.
     pub slow_most: Duration,
     /// The free space changes: by turns it shrinks to at most [`DiskFaults::squeeze_free_most`] and comes back.
@@ -136,29 +136,29 @@ pub struct NetFaults {
     /// Hits only connections to these ports; empty is every port.
     pub ports: Vec<u16>,
     /// A connect that can be hit is refused.
-    pub refused_connect: Chance,
+    pub refused_connect: Rate,
     /// A connect that can be hit ends with `TimedOut` after [`NetFaults::connect_timeout`].
-    pub lost_connect: Chance,
+    pub lost_connect: Rate,
     /// How long a connect that nobody answers takes to fail; zero is 5 s.
     pub connect_timeout: Duration,
     /// A send arrives late, and so does everything behind it in the same direction.
-    pub stall: Chance,
+    pub stall: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
     pub stall_most: Duration,
     /// At a send, both ends are reset, and the bytes on their way are lost.
-    pub reset: Chance,
+    pub reset: Rate,
     /// In the middle of a send, both ends are reset: its beginning arrives, the rest never does.
-    pub broken_send: Chance,
+    pub broken_send: Rate,
     /// At a send, the direction ends behind it: the peer reads the end, the sender can write no more, the other
     /// direction goes on.
-    pub half_close: Chance,
+    pub half_close: Rate,
     /// From a send on, one direction brings nothing: neither bytes nor the end nor a reset. The sender can write
     /// until the buffers are full. Ends when this is set to zero: then what was held arrives.
-    pub one_way_cut: Chance,
+    pub one_way_cut: Rate,
     /// Like a cut, of both directions.
-    pub black_hole: Chance,
+    pub black_hole: Rate,
     /// Like a black hole, for ever: no healing ends it.
-    pub dead: Chance,
+    pub dead: Rate,
 }
 
 /// What may go wrong with clocks and timers.
@@ -176,7 +176,7 @@ pub struct ClockFaults {
     /// to so many parts in a million when a run begins; at most 500,000.
     pub core_drift_ppm_most: u32,
     /// A timer fires late.
-    pub late_timer: Chance,
+    pub late_timer: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
     pub late_timer_most: Duration,
 }
@@ -185,11 +185,11 @@ pub struct ClockFaults {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoreFaults {
     /// Before a poll, its core stalls: none of its tasks runs while the others go on. Counted over polls.
-    pub stall: Chance,
+    pub stall: Rate,
     /// For how long at most; drawn with a heavy tail from 1 ms on.
     pub stall_most: Duration,
     /// A message to another core arrives late, and so does everything behind it in the same channel.
-    pub late_message: Chance,
+    pub late_message: Rate,
     /// How late at most; drawn with a heavy tail from 1 ms on.
     pub late_message_most: Duration,
 }

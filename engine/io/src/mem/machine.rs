@@ -74,9 +74,9 @@ impl Machine for MemMachine {
         let start = self.world.0.clock.get();
         let trace = Rc::new(Trace::default());
         self.world.begin_run(self.seed, start, trace.clone());
-        let fate = &self.world.0.fate;
-        let exec = Exec::new(Rng::new(self.seed, SCHEDULER_SALT), trace, fate.time());
-        let process = Process::new(&exec, fate, "");
+        let injector = &self.world.0.injector;
+        let exec = Exec::new(Rng::new(self.seed, SCHEDULER_SALT), trace, injector.time());
+        let process = Process::new(&exec, injector, "");
         if let Some(aim) = self.aim {
             process.add_aim(aim, None);
         }

@@ -18,11 +18,11 @@ mod disk;
 mod disk_faults;
 mod event_log;
 mod exec;
-mod fate;
 #[cfg(test)]
 mod fault_tests;
 mod faults;
 mod file;
+mod injector;
 mod machine;
 mod names;
 mod net;
@@ -44,11 +44,9 @@ pub use channel::{MemReceiver, MemRxHalf, MemSender, MemTxHalf};
 pub use cluster::{ClusterMachine, Link, MemCluster, MemProcess};
 pub use disk::DiskOp;
 pub use exec::Outcome;
-pub use fate::{CorruptionHook, FaultCounts};
-pub use faults::{
-    Chance, ClockFaults, CoreFaults, Corruption, DiskFaults, Faults, FileChance, NetFaults, Pace,
-};
+pub use faults::{ClockFaults, CoreFaults, Corruption, DiskFaults, Faults, FileRate, NetFaults, Pace, Rate};
 pub use file::{MemBuf, MemFile};
+pub use injector::{CorruptionHook, FaultCounts};
 pub use machine::MemMachine;
 pub use process::Exit;
 pub use stream::{MemListener, MemParts, MemStream};

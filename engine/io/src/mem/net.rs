@@ -2,9 +2,9 @@
 //! connections by chance. What a connection is, and what a mishap does to it, is the pipe's business; what lies between
 //! two machines is the wire's.
 
-use super::fate::{Fate, Fault};
-use super::faults::{Chance, NetFaults};
-use super::pipe::{End, Hold, Luck, Mishap, PipeHandle, Route};
+use super::faults::{NetFaults, Rate};
+use super::injector::{Fault, FaultInjector};
+use super::pipe::{End, Exposure, Hold, PipeHandle, Route, SendFault};
 use super::process::ProcessId;
 use super::rng::Rng;
 use crate::local::LocalQueue;
@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Net {
     rng: Rng,
-    fate: Rc<Fate>,
+    injector: Rc<FaultInjector>,
     /// Who listens, and what waits to be accepted.
     listeners: BTreeMap<SocketAddr, (ProcessId, LocalQueue<End>)>,
     next_port: u16,
@@ -36,17 +36,17 @@ pub(super) struct Net {
 
 /// What befalls a connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ConnectMishap {
+pub(super) enum ConnectFault {
     Refused,
     /// Nobody answers for so long.
     Lost(Duration),
 }
 
 impl Net {
-    pub(super) fn new(rng: Rng, fate: Rc<Fate>) -> Net {
+    pub(super) fn new(rng: Rng, injector: Rc<FaultInjector>) -> Net {
         Net {
             rng,
-            fate,
+            injector,
             listeners: BTreeMap::new(),
             next_port: FIRST_EPHEMERAL_PORT,
             connections: 0,
@@ -63,86 +63,89 @@ impl Net {
     /// New faults are in force: cuts whose chance is zero now are mended.
     pub(super) fn faults_changed(&mut self) {
         let (one_way, both) = {
-            let faults = self.fate.faults();
+            let faults = self.injector.faults();
             (faults.net.one_way_cut.per_million, faults.net.black_hole.per_million)
         };
         let heals = |fault: &Fault| if *fault == Fault::OneWayCut { one_way == 0 } else { both == 0 };
         let (healed, cut) = std::mem::take(&mut self.cut).into_iter().partition(|(fault, _)| heals(fault));
         self.cut = cut;
         for (_, pipe) in healed {
-            pipe.let_go(Hold::Chance);
+            pipe.let_go(Hold::Fault);
         }
     }
 
     /// Draws the luck of a connection that is about to be made.
-    pub(super) fn luck(&mut self, server: SocketAddr) -> Luck {
+    pub(super) fn exposure(&mut self, server: SocketAddr) -> Exposure {
         self.connections += 1;
-        let draw = self.fate.below(Fault::HitConnection, 1_000_000) as u32;
-        let luck = Luck { id: self.connections, draw, port: server.port() };
-        if is_hit(&self.fate.faults().net, luck) {
-            let id = luck.id;
-            self.fate.happened(Fault::HitConnection, id, || format!("connection {id} can be hit"));
+        let draw = self.injector.below(Fault::HitConnection, 1_000_000) as u32;
+        let exposure = Exposure { id: self.connections, draw, port: server.port() };
+        if is_hit(&self.injector.faults().net, exposure) {
+            let id = exposure.id;
+            self.injector.happened(Fault::HitConnection, id, || format!("connection {id} can be hit"));
         }
-        luck
+        exposure
     }
 
     /// Whether one that can be hit is, by this chance.
-    fn strikes(&self, fault: Fault, luck: Luck, chance: impl FnOnce(&NetFaults) -> Chance) -> bool {
-        let faults = self.fate.faults();
-        let strikes = is_hit(&faults.net, luck) && self.fate.draws(fault, chance(&faults.net));
-        if strikes {
-            self.fate.happened(fault, luck.id, || format!("connection {}", luck.id));
+    fn triggers(&self, fault: Fault, exposure: Exposure, rate: impl FnOnce(&NetFaults) -> Rate) -> bool {
+        let faults = self.injector.faults();
+        let triggers = is_hit(&faults.net, exposure) && self.injector.draws(fault, rate(&faults.net));
+        if triggers {
+            self.injector.happened(fault, exposure.id, || format!("connection {}", exposure.id));
         }
-        strikes
+        triggers
     }
 
     /// How long a connect waits for an answer.
     pub(super) fn connect_timeout(&self) -> Duration {
-        let timeout = self.fate.faults().net.connect_timeout;
+        let timeout = self.injector.faults().net.connect_timeout;
         if timeout.is_zero() { CONNECT_TIMEOUT } else { timeout }
     }
 
     /// What befalls a connect, if anything.
-    pub(super) fn connect_mishap(&self, luck: Luck) -> Option<ConnectMishap> {
-        if self.strikes(Fault::RefusedConnect, luck, |net| net.refused_connect) {
-            return Some(ConnectMishap::Refused);
+    pub(super) fn connect_fault(&self, exposure: Exposure) -> Option<ConnectFault> {
+        if self.triggers(Fault::RefusedConnect, exposure, |net| net.refused_connect) {
+            return Some(ConnectFault::Refused);
         }
-        if self.strikes(Fault::LostConnect, luck, |net| net.lost_connect) {
-            return Some(ConnectMishap::Lost(self.connect_timeout()));
+        if self.triggers(Fault::LostConnect, exposure, |net| net.lost_connect) {
+            return Some(ConnectFault::Lost(self.connect_timeout()));
         }
         None
     }
 
     /// What befalls a send of so many bytes, if anything, and by which fault.
-    pub(super) fn mishap(&self, end: &End, len: usize) -> Option<(Fault, Mishap)> {
-        let luck = end.luck();
-        if !is_hit(&self.fate.faults().net, luck) || end.is_cut() {
+    pub(super) fn send_fault(&self, end: &End, len: usize) -> Option<(Fault, SendFault)> {
+        let exposure = end.exposure();
+        if !is_hit(&self.injector.faults().net, exposure) || end.is_cut() {
             return None;
         }
-        if self.strikes(Fault::Reset, luck, |net| net.reset) {
-            return Some((Fault::Reset, Mishap::Reset));
+        if self.triggers(Fault::Reset, exposure, |net| net.reset) {
+            return Some((Fault::Reset, SendFault::Reset));
         }
-        if self.strikes(Fault::BrokenSend, luck, |net| net.broken_send) {
+        if self.triggers(Fault::BrokenSend, exposure, |net| net.broken_send) {
             return Some((
                 Fault::BrokenSend,
-                Mishap::Break(self.fate.below(Fault::BrokenSend, len as u64) as usize),
+                SendFault::Break(self.injector.below(Fault::BrokenSend, len as u64) as usize),
             ));
         }
-        if self.strikes(Fault::HalfClose, luck, |net| net.half_close) {
-            return Some((Fault::HalfClose, Mishap::HalfClose));
+        if self.triggers(Fault::HalfClose, exposure, |net| net.half_close) {
+            return Some((Fault::HalfClose, SendFault::HalfClose));
         }
-        if self.strikes(Fault::OneWayCut, luck, |net| net.one_way_cut) {
-            return Some((Fault::OneWayCut, Mishap::Cut));
+        if self.triggers(Fault::OneWayCut, exposure, |net| net.one_way_cut) {
+            return Some((Fault::OneWayCut, SendFault::Cut));
         }
-        if self.strikes(Fault::BlackHole, luck, |net| net.black_hole) {
-            return Some((Fault::BlackHole, Mishap::CutBoth));
+        if self.triggers(Fault::BlackHole, exposure, |net| net.black_hole) {
+            return Some((Fault::BlackHole, SendFault::CutBoth));
         }
-        if self.strikes(Fault::Dead, luck, |net| net.dead) {
-            return Some((Fault::Dead, Mishap::CutBoth));
+        if self.triggers(Fault::Dead, exposure, |net| net.dead) {
+            return Some((Fault::Dead, SendFault::CutBoth));
         }
-        if self.strikes(Fault::NetStall, luck, |net| net.stall) {
-            let most = self.fate.faults().net.stall_most;
-            return Some((Fault::NetStall, Mishap::Stall(self.fate.tail_nanos(Fault::NetStall, most))));
+        if self.triggers(Fault::NetStall, exposure, |net| net.stall) {
+            let most = self.injector.faults().net.stall_most;
+            return Some((
+                Fault::NetStall,
+                SendFault::Stall(self.injector.tail_nanos(Fault::NetStall, most)),
+            ));
         }
         None
     }
@@ -211,9 +214,9 @@ impl Net {
     }
 
     /// Connects within the machine, or is refused.
-    pub(super) fn connect(&mut self, server: SocketAddr, luck: Luck) -> io::Result<End> {
+    pub(super) fn connect(&mut self, server: SocketAddr, exposure: Exposure) -> io::Result<End> {
         let client = self.client_address(server.ip());
-        self.take_in(client, server, luck).map(|(end, _)| end)
+        self.take_in(client, server, exposure).map(|(end, _)| end)
     }
 
     /// The address that the next connect comes from.
@@ -227,13 +230,13 @@ impl Net {
         &mut self,
         client: SocketAddr,
         server: SocketAddr,
-        luck: Luck,
+        exposure: Exposure,
     ) -> io::Result<(End, ProcessId)> {
         let answers = |address: &&SocketAddr| {
             address.port() == server.port() && (address.ip() == server.ip() || address.ip().is_unspecified())
         };
         let address = self.listeners.keys().find(answers).copied().ok_or(io::ErrorKind::ConnectionRefused)?;
-        let (near, far) = End::pair(client, server, luck);
+        let (near, far) = End::pair(client, server, exposure);
         let (owner, queue) = &self.listeners[&address];
         match queue.try_push(far) {
             Ok(()) => Ok((near, *owner)),
@@ -251,6 +254,7 @@ impl Net {
 }
 
 /// Whether a connection can be hit at all.
-fn is_hit(faults: &NetFaults, luck: Luck) -> bool {
-    luck.draw < faults.hit_per_million && (faults.ports.is_empty() || faults.ports.contains(&luck.port))
+fn is_hit(faults: &NetFaults, exposure: Exposure) -> bool {
+    exposure.draw < faults.hit_per_million
+        && (faults.ports.is_empty() || faults.ports.contains(&exposure.port))
 }

@@ -45,7 +45,7 @@ pub(super) struct Pipe(Arc<Mutex<PipeState>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hold {
     /// A fault that was drawn.
-    Chance,
+    Fault,
     /// What lies between two machines.
     Wire,
     /// A machine that is off.
@@ -180,7 +180,7 @@ impl Pipe {
     }
 
     fn cut(&self) -> PipeHandle {
-        self.state().held[Hold::Chance as usize] = true;
+        self.state().held[Hold::Fault as usize] = true;
         self.handle()
     }
 
@@ -201,7 +201,7 @@ impl Pipe {
 
 /// Which connection this is, and how lucky.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Luck {
+pub(super) struct Exposure {
     /// Counted from the first of the run.
     pub(super) id: u64,
     /// Of a million; the connections that can be hit are those with the lowest.
@@ -219,7 +219,7 @@ pub(super) struct Sent {
 
 /// What the network does to a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mishap {
+pub(super) enum SendFault {
     /// It takes so many nanoseconds longer.
     Stall(u64),
     /// Both ends are reset.
@@ -241,23 +241,23 @@ pub(super) struct End {
     tx: Pipe,
     rx: Pipe,
     peer: SocketAddr,
-    luck: Luck,
+    exposure: Exposure,
 }
 
 impl End {
     /// Both ends of a new connection, the client's first.
-    pub(super) fn pair(client: SocketAddr, server: SocketAddr, luck: Luck) -> (End, End) {
+    pub(super) fn pair(client: SocketAddr, server: SocketAddr, exposure: Exposure) -> (End, End) {
         let (up, down) = (Pipe::default(), Pipe::default());
-        let near = End { tx: up.clone(), rx: down.clone(), peer: server, luck };
-        (near, End { tx: down, rx: up, peer: client, luck })
+        let near = End { tx: up.clone(), rx: down.clone(), peer: server, exposure };
+        (near, End { tx: down, rx: up, peer: client, exposure })
     }
 
     pub(super) fn peer(&self) -> SocketAddr {
         self.peer
     }
 
-    pub(super) fn luck(&self) -> Luck {
-        self.luck
+    pub(super) fn exposure(&self) -> Exposure {
+        self.exposure
     }
 
     /// Whether a direction is cut already: nothing worse can come.
@@ -302,20 +302,20 @@ impl End {
             return Poll::Pending;
         }
         let (mut late, mut ends, mut breaks) = (0, false, false);
-        match net.mishap(self, bytes) {
-            Some((_, Mishap::Reset)) => {
+        match net.send_fault(self, bytes) {
+            Some((_, SendFault::Reset)) => {
                 self.tx.reset();
                 self.rx.reset();
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
-            Some((_, Mishap::Break(part))) => (bytes, breaks) = (part, true),
-            Some((fault, Mishap::Cut)) => net.was_cut(fault, self.tx.cut()),
-            Some((fault, Mishap::CutBoth)) => {
+            Some((_, SendFault::Break(part))) => (bytes, breaks) = (part, true),
+            Some((fault, SendFault::Cut)) => net.was_cut(fault, self.tx.cut()),
+            Some((fault, SendFault::CutBoth)) => {
                 net.was_cut(fault, self.tx.cut());
                 net.was_cut(fault, self.rx.cut());
             }
-            Some((_, Mishap::Stall(nanos))) => late = nanos,
-            Some((_, Mishap::HalfClose)) => ends = true,
+            Some((_, SendFault::Stall(nanos))) => late = nanos,
+            Some((_, SendFault::HalfClose)) => ends = true,
             None => {}
         }
         if breaks {

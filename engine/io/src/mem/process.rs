@@ -3,7 +3,7 @@
 
 use super::aim::Aim;
 use super::exec::{Effect, EventKey, Exec, TaskId};
-use super::fate::{Fate, Fault, core_name};
+use super::injector::{Fault, FaultInjector, core_name};
 use super::trace::{Trace, What};
 use super::wait::{Op, OpWait};
 use crate::Mono;
@@ -35,7 +35,7 @@ type Act = Box<dyn FnOnce()>;
 
 pub(super) struct Process {
     pub(super) exec: Rc<Exec>,
-    pub(super) fate: Rc<Fate>,
+    pub(super) injector: Rc<FaultInjector>,
     pub(super) trace: Rc<Trace>,
     pub(super) id: ProcessId,
     /// Its name in the story; none when it is the only one.
@@ -59,10 +59,10 @@ pub(super) struct Process {
 
 impl Process {
     /// A process of a machine with this fate.
-    pub(super) fn new(exec: &Rc<Exec>, fate: &Rc<Fate>, name: &str) -> Rc<Process> {
+    pub(super) fn new(exec: &Rc<Exec>, injector: &Rc<FaultInjector>, name: &str) -> Rc<Process> {
         Rc::new(Process {
             exec: Rc::clone(exec),
-            fate: Rc::clone(fate),
+            injector: Rc::clone(injector),
             trace: Rc::clone(&exec.trace),
             id: exec.next_process(),
             name: Rc::from(name),
@@ -178,11 +178,11 @@ impl Process {
 
     pub(super) fn begin_poll(&self, core: usize) {
         self.polls.set(self.polls.get() + 1);
-        self.fate.set_acting(Some((&self.name, core)));
+        self.injector.set_acting(Some((&self.name, core)));
     }
 
     pub(super) fn end_poll(&self) {
-        self.fate.set_acting(None);
+        self.injector.set_acting(None);
     }
 
     /// Who a core is, for a person.
@@ -196,19 +196,20 @@ impl Process {
             aside.push(task);
             return true;
         }
-        let chance = self.fate.faults().cores.stall;
-        if chance.per_million == 0 && self.stalled.borrow().is_empty() {
+        let rate = self.injector.faults().cores.stall;
+        if rate.per_million == 0 && self.stalled.borrow().is_empty() {
             return false;
         }
         if let Some(aside) = self.stalled.borrow_mut().get_mut(&core) {
             aside.push(task);
             return true;
         }
-        if !self.fate.draws(Fault::CoreStall, chance) {
+        if !self.injector.draws(Fault::CoreStall, rate) {
             return false;
         }
-        let nanos = self.fate.tail_nanos(Fault::CoreStall, self.fate.faults().cores.stall_most);
-        self.fate.happened(Fault::CoreStall, nanos, || format!("core {core} for {} ms", nanos / 1_000_000));
+        let nanos = self.injector.tail_nanos(Fault::CoreStall, self.injector.faults().cores.stall_most);
+        self.injector
+            .happened(Fault::CoreStall, nanos, || format!("core {core} for {} ms", nanos / 1_000_000));
         self.stalled.borrow_mut().insert(core, vec![task]);
         let process = Rc::clone(self);
         self.act_after(nanos, move || {
@@ -256,7 +257,7 @@ impl Process {
 
     /// Writes a line of the story about it, if anybody wants one.
     pub(super) fn log_event(&self, what: &str) {
-        self.fate.log_event(|| format!("process {} {what}", self.name));
+        self.injector.log_event(|| format!("process {} {what}", self.name));
     }
 
     /// Everything in its memory is gone at once.

@@ -77,8 +77,8 @@ impl MemStream {
 
     /// Writes a line of the story about this connection, if anybody wants one.
     fn log_event(&self, what: impl FnOnce() -> String) {
-        let (id, peer) = (self.end.luck().id, self.end.peer());
-        self.process().fate.log_event(|| format!("connection {id} with {peer}: {}", what()));
+        let (id, peer) = (self.end.exposure().id, self.end.peer());
+        self.process().injector.log_event(|| format!("connection {id} with {peer}: {}", what()));
     }
 
     async fn send_all(&self, slices: &[Bytes]) -> io::Result<()> {

@@ -5,8 +5,8 @@ use super::clock::WallClock;
 use super::cluster::Place;
 use super::disk::{Disk, DiskOp};
 use super::exec::Outcome;
-use super::fate::{CorruptionHook, Fate, Fault, FaultCounts};
 use super::faults::{Corruption, Faults};
+use super::injector::{CorruptionHook, Fault, FaultCounts, FaultInjector};
 use super::net::Net;
 use super::process::ProcessId;
 use super::rng::Rng;
@@ -44,7 +44,7 @@ pub struct RunReport {
 pub(super) struct Inner {
     pub(super) disk: RefCell<Disk>,
     pub(super) net: RefCell<Net>,
-    pub(super) fate: Rc<Fate>,
+    pub(super) injector: Rc<FaultInjector>,
     pub(super) clock: Cell<u64>,
     pub(super) wall: WallClock,
     /// How far its monotonic clocks are ahead of the simulated time: each machine counts from a moment of its own.
@@ -70,11 +70,11 @@ impl MemWorld {
         MemWorld::of(Rc::default(), None)
     }
 
-    pub(super) fn of(fate: Rc<Fate>, place: Option<Place>) -> MemWorld {
+    pub(super) fn of(injector: Rc<FaultInjector>, place: Option<Place>) -> MemWorld {
         MemWorld(Rc::new(Inner {
-            disk: RefCell::new(Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&fate))),
-            net: RefCell::new(Net::new(Rng::new(0, NET_SALT), Rc::clone(&fate))),
-            fate,
+            disk: RefCell::new(Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&injector))),
+            net: RefCell::new(Net::new(Rng::new(0, NET_SALT), Rc::clone(&injector))),
+            injector,
             clock: Cell::new(0),
             wall: WallClock::default(),
             uptime: Cell::new(0),
@@ -84,7 +84,7 @@ impl MemWorld {
     }
 
     pub(super) fn begin_run(&self, seed: u64, now: u64, trace: Rc<Trace>) {
-        self.0.fate.begin_run(seed, now, trace);
+        self.0.injector.begin_run(seed, now, trace);
         self.0.disk.borrow_mut().reseed(Rng::new(seed, DISK_SALT));
         self.0.net.borrow_mut().reseed(Rng::new(seed, NET_SALT));
     }
@@ -108,70 +108,70 @@ impl MemWorld {
     /// Power loss, between two runs: every sector and every change of names that is not durable is kept or
     /// lost, each by a chance of its own, from `seed`.
     pub fn crash(&self, seed: u64) {
-        self.0.fate.begin_crash(seed);
+        self.0.injector.begin_crash(seed);
         self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
     }
 
     /// A machine of a cluster is turned on.
     pub(super) fn boot(&self) {
-        self.0.uptime.set(self.0.fate.below(Fault::CoreClock, UPTIME_NANOS_MOST));
+        self.0.uptime.set(self.0.injector.below(Fault::CoreClock, UPTIME_NANOS_MOST));
     }
 
     /// Power loss in the middle of a run, when its processes are gone.
     pub(super) fn lose_power(&self) {
-        let seed = self.0.fate.below(Fault::Crash, u64::MAX);
+        let seed = self.0.injector.below(Fault::Crash, u64::MAX);
         self.0.disk.borrow_mut().crash(&mut Rng::new(seed, CRASH_SALT));
     }
 
     /// An empty disk takes the place of the old one, when its processes are gone.
     pub(super) fn replace_disk(&self) {
-        let seed = self.0.fate.below(Fault::Crash, u64::MAX);
-        let mut disk = Disk::new(Rng::new(seed, DISK_SALT), Rc::clone(&self.0.fate));
+        let seed = self.0.injector.below(Fault::Crash, u64::MAX);
+        let mut disk = Disk::new(Rng::new(seed, DISK_SALT), Rc::clone(&self.0.injector));
         disk.faults_changed();
         *self.0.disk.borrow_mut() = disk;
-        self.0.fate.log_event(|| "has an empty disk");
+        self.0.injector.log_event(|| "has an empty disk");
     }
 
     /// Frees what is on the disk, for good. A killed process has dropped its tasks, but what points at each other in its
     /// memory stays, and would keep the disk with it.
     pub fn scrap(self) {
-        *self.0.disk.borrow_mut() = Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&self.0.fate));
+        *self.0.disk.borrow_mut() = Disk::new(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
     }
 
     /// What may go wrong from now on, while a run goes on too. Counts and bounds go on; what is broken stays so,
     /// but for cut connections and black holes whose chance is zero now: they heal. A core's clock changes only
     /// when a run begins.
     pub fn set_faults(&self, faults: Faults) {
-        self.0.fate.set_faults(faults);
+        self.0.injector.set_faults(faults);
         self.0.disk.borrow_mut().faults_changed();
         self.0.net.borrow_mut().faults_changed();
     }
 
     /// How often each fault happened since the world was made.
     pub fn fired(&self) -> FaultCounts {
-        self.0.fate.counts()
+        self.0.injector.counts()
     }
 
     /// The lasting harm that faults have done to what is stored, in order. Harm that a test did itself, and what
     /// a power loss may forget, are not in it.
     pub fn corruptions(&self) -> Vec<Corruption> {
-        self.0.fate.corruptions()
+        self.0.injector.corruptions()
     }
 
     /// Asks `hook` before each lasting harm (file, position, length; for a name that would vanish the whole
     /// file): when it says no, nothing happens. `None` lets everything happen.
     pub fn set_corruption_hook(&self, hook: Option<CorruptionHook>) {
-        self.0.fate.set_corruption_hook(hook);
+        self.0.injector.set_corruption_hook(hook);
     }
 
     /// Begins or ends to keep the story: the last 400 events as readable lines.
     pub fn set_event_log(&self, on: bool) {
-        self.0.fate.event_log.set(on);
+        self.0.injector.event_log.set(on);
     }
 
     /// Takes the lines of the story.
     pub fn take_event_log(&self) -> Vec<String> {
-        self.0.fate.event_log.take()
+        self.0.injector.event_log.take()
     }
 
     /// Bytes that were read from the disk since the world was made.
@@ -193,17 +193,17 @@ impl MemWorld {
 
     /// For so long, nothing that the disk is asked for from now on gets done; then all of it.
     pub fn hang_disk(&self, time: Duration) {
-        let until = self.0.fate.now().saturating_add(time.as_nanos() as u64);
+        let until = self.0.injector.now().saturating_add(time.as_nanos() as u64);
         self.0.disk.borrow_mut().hangs_until = until;
-        self.0.fate.log_event(|| format!("the disk hangs for {} ms", time.as_millis()));
+        self.0.injector.log_event(|| format!("the disk hangs for {} ms", time.as_millis()));
     }
 
     /// Sets the wall clock wrong by so many milliseconds; from then on it is faster or slower by so many parts in a
     /// million. [`Faults`] has its jumps by chance.
     pub fn set_wall_clock(&self, error_ms: i64, drift_ppm: i64) {
-        self.0.wall.set(self.0.fate.now(), error_ms, drift_ppm);
+        self.0.wall.set(self.0.injector.now(), error_ms, drift_ppm);
         self.0
-            .fate
+            .injector
             .log_event(|| format!("the wall clock is wrong by {error_ms} ms and drifts {drift_ppm} ppm"));
     }
 
@@ -248,8 +248,8 @@ impl MemWorld {
     /// be found if this one died here. What is in flight is not on it.
     pub fn copy(&self) -> MemWorld {
         let copy = MemWorld::new();
-        copy.0.clock.set(self.0.fate.now());
-        let disk = self.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&copy.0.fate));
+        copy.0.clock.set(self.0.injector.now());
+        let disk = self.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&copy.0.injector));
         *copy.0.disk.borrow_mut() = disk;
         copy
     }
@@ -267,7 +267,7 @@ impl MemWorld {
 
     /// Puts a copy of another machine's disk in the place of its own, before anything runs.
     pub fn take_disk_of(&self, other: &MemWorld) {
-        let copy = other.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&self.0.fate));
+        let copy = other.0.disk.borrow().copy(Rng::new(0, DISK_SALT), Rc::clone(&self.0.injector));
         *self.0.disk.borrow_mut() = copy;
     }
 

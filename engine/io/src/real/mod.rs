@@ -2,11 +2,11 @@
 //! as the kernel has them, memory. It must never know what drives a core.
 
 pub(crate) mod blocking;
+pub(crate) mod clock;
 pub(crate) mod cores;
 pub(crate) mod filesystem;
 pub(crate) mod memory;
 pub(crate) mod pool;
 pub(crate) mod refusal;
 pub(crate) mod retry;
-pub(crate) mod senses;
 pub(crate) mod socket;

@@ -146,7 +146,7 @@ impl Calls {
         correlation: u32,
         body: &Bytes,
         now: Moment,
-        chance: &mut Chance,
+        rng: &mut Chance,
     ) -> Verdict {
         let Some(id) = self.flights.remove(&(place, correlation)) else { return Verdict::NotMine };
         // Its caller may have given it up.
@@ -154,7 +154,7 @@ impl Calls {
         match refusal(body) {
             Some(error) if is_passing(&error) => {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::NotReady;
-                call.again(error, now, chance);
+                call.again(error, now, rng);
                 Verdict::Again { misrouted }
             }
             refused => {
@@ -170,7 +170,7 @@ impl Calls {
         place: Endpoint,
         error: &Error,
         now: Moment,
-        chance: &mut Chance,
+        rng: &mut Chance,
     ) -> Vec<(CallId, Error)> {
         let flights: Vec<_> =
             self.flights.range((place, 0)..=(place, u32::MAX)).map(|(key, id)| (*key, *id)).collect();
@@ -179,7 +179,7 @@ impl Calls {
             self.flights.remove(&key);
             let Some(call) = self.calls.get_mut(&id) else { continue };
             match call.on_loss {
-                OnLoss::Again => call.again(error.clone(), now, chance),
+                OnLoss::Again => call.again(error.clone(), now, rng),
                 OnLoss::Tell => {
                     self.calls.remove(&id);
                     let message = format!(
@@ -262,9 +262,9 @@ impl Calls {
 }
 
 impl Call {
-    fn again(&mut self, error: Error, now: Moment, chance: &mut Chance) {
+    fn again(&mut self, error: Error, now: Moment, rng: &mut Chance) {
         self.in_flight = false;
-        self.not_before = now.plus(self.backoff.wait(chance));
+        self.not_before = now.plus(self.backoff.wait(rng));
         self.last_error = Some(error);
     }
 }

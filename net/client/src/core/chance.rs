@@ -37,11 +37,11 @@ impl Backoff {
     }
 
     /// The wait before the next try.
-    pub(crate) fn wait(&mut self, chance: &mut Chance) -> Duration {
+    pub(crate) fn wait(&mut self, rng: &mut Chance) -> Duration {
         let whole = self.min.saturating_mul(1 << self.tries.min(DOUBLINGS_MAX)).min(self.max);
         self.tries = self.tries.saturating_add(1);
         let half_micros = (whole.as_micros() / 2) as u64;
-        whole - Duration::from_micros(chance.next() % (half_micros + 1))
+        whole - Duration::from_micros(rng.next() % (half_micros + 1))
     }
 
     /// It worked: begin again with the shortest wait.
@@ -57,21 +57,21 @@ mod tests {
     #[test]
     fn waits_double_up_to_their_bound_and_keep_at_least_half() {
         let settings = Settings::default();
-        let (mut backoff, mut chance) = (Backoff::new(&settings), Chance::new(1));
+        let (mut backoff, mut rng) = (Backoff::new(&settings), Chance::new(1));
         for doubling in 0..40 {
             let whole = (settings.backoff_min * (1 << doubling.min(10))).min(settings.backoff_max);
-            let wait = backoff.wait(&mut chance);
+            let wait = backoff.wait(&mut rng);
             assert!(whole / 2 <= wait && wait <= whole, "{doubling}: {wait:?} of {whole:?}");
         }
         backoff.reset();
-        assert!(backoff.wait(&mut chance) <= settings.backoff_min);
+        assert!(backoff.wait(&mut rng) <= settings.backoff_min);
     }
 
     #[test]
     fn the_same_seed_gives_the_same_waits() {
         let waits = |seed| {
-            let (mut backoff, mut chance) = (Backoff::new(&Settings::default()), Chance::new(seed));
-            (0..20).map(|_| backoff.wait(&mut chance)).collect::<Vec<_>>()
+            let (mut backoff, mut rng) = (Backoff::new(&Settings::default()), Chance::new(seed));
+            (0..20).map(|_| backoff.wait(&mut rng)).collect::<Vec<_>>()
         };
         assert_eq!(waits(7), waits(7));
         assert_ne!(waits(7), waits(8));

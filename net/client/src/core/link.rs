@@ -123,13 +123,13 @@ impl Link {
     }
 
     /// The socket is gone, or was never there. The next one may be opened after a pause, or `at_once`.
-    pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, chance: &mut Chance) {
+    pub(crate) fn went_down(&mut self, error: Error, at_once: bool, now: Moment, rng: &mut Chance) {
         let address = self.live.take().and_then(|live| live.address);
         if self.last_error.is_none() {
             tracing::warn!(address = address.as_deref(), %error, "waiting for a node, and trying again");
         }
         self.wanted = false;
-        self.not_before = if at_once { now } else { now.plus(self.backoff.wait(chance)) };
+        self.not_before = if at_once { now } else { now.plus(self.backoff.wait(rng)) };
         self.last_error = Some(error);
     }
 

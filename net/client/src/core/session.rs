@@ -59,7 +59,7 @@ pub(crate) enum Notice {
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
-    chance: Chance,
+    rng: Chance,
     bootstrap: BootstrapNodes,
     links: BTreeMap<Endpoint, Link>,
     last_socket: u64,
@@ -89,10 +89,10 @@ impl Session {
             let message = format!("a client id has at most {CLIENT_ID_BYTES_MAX} bytes; give a shorter one");
             return Err(Error::new(Code::InvalidRequest, message));
         }
-        let chance = Chance::new(settings.seed);
+        let rng = Chance::new(settings.seed);
         Ok(Session {
             settings,
-            chance,
+            rng,
             bootstrap: BootstrapNodes::default(),
             links: BTreeMap::new(),
             last_socket: 0,
@@ -127,7 +127,7 @@ impl Session {
     }
 
     pub(crate) fn chance(&mut self) -> &mut Chance {
-        &mut self.chance
+        &mut self.rng
     }
 
     pub(crate) fn routes(&mut self) -> &mut Routes {
@@ -498,7 +498,7 @@ impl Session {
     }
 
     fn reply(&mut self, place: Endpoint, correlation: u32, body: Bytes, now: Moment) {
-        match self.calls.answered(place, correlation, &body, now, &mut self.chance) {
+        match self.calls.answered(place, correlation, &body, now, &mut self.rng) {
             Verdict::Answer(call, result) => self.complete_call(call, result, now),
             Verdict::Again { misrouted: true } => self.routes.invalidate(),
             Verdict::Again { misrouted: false } => {}
@@ -574,8 +574,8 @@ impl Session {
 
     fn drop_link(&mut self, place: Endpoint, error: &Error, at_once: bool, now: Moment) {
         let link = self.links.get_mut(&place).expect("a live link");
-        link.went_down(error.clone(), at_once, now, &mut self.chance);
-        for (call, error) in self.calls.lost(place, error, now, &mut self.chance) {
+        link.went_down(error.clone(), at_once, now, &mut self.rng);
+        for (call, error) in self.calls.lost(place, error, now, &mut self.rng) {
             self.complete_call(call, Err(error), now);
         }
         self.calls.note(error);

@@ -1,4 +1,4 @@
-//! Values by chance, of everything that travels between nodes.
+//! Values by rng, of everything that travels between nodes.
 
 use super::NOW;
 use crate::NoteReader;
@@ -57,14 +57,14 @@ impl Chance {
 
 /// Something that can be drawn.
 pub(super) trait Sample {
-    fn draw(chance: &mut Chance) -> Self;
+    fn draw(rng: &mut Chance) -> Self;
 }
 
 macro_rules! numbers {
     ($($type:ty)*) => { $(
         impl Sample for $type {
-            fn draw(chance: &mut Chance) -> $type {
-                chance.next() as $type
+            fn draw(rng: &mut Chance) -> $type {
+                rng.next() as $type
             }
         }
     )* };
@@ -73,8 +73,8 @@ macro_rules! numbers {
 macro_rules! tuples {
     ($(($($type:ident)*))*) => { $(
         impl<$($type: Sample),*> Sample for ($($type,)*) {
-            fn draw(chance: &mut Chance) -> Self {
-                ($($type::draw(chance),)*)
+            fn draw(rng: &mut Chance) -> Self {
+                ($($type::draw(rng),)*)
             }
         }
     )* };
@@ -83,8 +83,8 @@ macro_rules! tuples {
 macro_rules! wrappers {
     ($($name:ident)*) => { $(
         impl Sample for $name {
-            fn draw(chance: &mut Chance) -> $name {
-                $name(Sample::draw(chance))
+            fn draw(rng: &mut Chance) -> $name {
+                $name(Sample::draw(rng))
             }
         }
     )* };
@@ -93,8 +93,8 @@ macro_rules! wrappers {
 macro_rules! structs {
     ($($name:ident { $($field:ident)* })*) => { $(
         impl Sample for $name {
-            fn draw(chance: &mut Chance) -> $name {
-                $name { $($field: Sample::draw(chance)),* }
+            fn draw(rng: &mut Chance) -> $name {
+                $name { $($field: Sample::draw(rng)),* }
             }
         }
     )* };
@@ -102,11 +102,11 @@ macro_rules! structs {
 
 /// One of these, each as likely as the others.
 macro_rules! one_of {
-    ($($type:ty: $chance:ident => $($value:expr,)*;)*) => { $(
+    ($($type:ty: $rng:ident => $($value:expr,)*;)*) => { $(
         impl Sample for $type {
-            fn draw($chance: &mut Chance) -> $type {
-                let make: &[fn(&mut Chance) -> $type] = &[$(|$chance| { let _ = &$chance; $value }),*];
-                make[$chance.below(make.len() as u64) as usize]($chance)
+            fn draw($rng: &mut Chance) -> $type {
+                let make: &[fn(&mut Chance) -> $type] = &[$(|$rng| { let _ = &$rng; $value }),*];
+                make[$rng.below(make.len() as u64) as usize]($rng)
             }
         }
     )* };
@@ -200,53 +200,53 @@ structs! {
     Error { code message }
 }
 one_of! {
-    bool: chance => false, true,;
-    Survey: chance => Survey::Moving, Survey::Led, Survey::All,;
-    OutOfSync: chance => OutOfSync::Shard, OutOfSync::Node(Sample::draw(chance)),;
-    Order: chance =>
-        Order::Look, Order::Remove(Sample::draw(chance), true), Order::Move(Sample::draw(chance), Sample::draw(chance)),
-        Order::Replicate(Sample::draw(chance), 3),;
-    Acks: chance => Acks::None, Acks::Leader, Acks::Quorum,;
-    Change: chance =>
-        Change::Set(Sample::draw(chance)), Change::Unset, Change::Append(Sample::draw(chance)),
-        Change::Subtract(Sample::draw(chance)),;
-    AcknowledgeType: chance =>
-        AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(chance)), AcknowledgeType::Reject, AcknowledgeType::Renew, AcknowledgeType::Return,;
-    Start: chance => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(chance)),;
-    ShareChange: chance =>
-        ShareChange::Read(Sample::draw(chance)), ShareChange::Forget(Sample::draw(chance)),
-        ShareChange::Settings(Sample::draw(chance)),;
-    Join: chance => Join::Joined(Sample::draw(chance)), Join::WithId(Sample::draw(chance)),;
-    GroupStatus: chance =>
+    bool: rng => false, true,;
+    Survey: rng => Survey::Moving, Survey::Led, Survey::All,;
+    OutOfSync: rng => OutOfSync::Shard, OutOfSync::Node(Sample::draw(rng)),;
+    Order: rng =>
+        Order::Look, Order::Remove(Sample::draw(rng), true), Order::Move(Sample::draw(rng), Sample::draw(rng)),
+        Order::Replicate(Sample::draw(rng), 3),;
+    Acks: rng => Acks::None, Acks::Leader, Acks::Quorum,;
+    Change: rng =>
+        Change::Set(Sample::draw(rng)), Change::Unset, Change::Append(Sample::draw(rng)),
+        Change::Subtract(Sample::draw(rng)),;
+    AcknowledgeType: rng =>
+        AcknowledgeType::Accept, AcknowledgeType::Release(Sample::draw(rng)), AcknowledgeType::Reject, AcknowledgeType::Renew, AcknowledgeType::Return,;
+    Start: rng => Start::Latest, Start::Earliest, Start::Ago(Sample::draw(rng)),;
+    ShareChange: rng =>
+        ShareChange::Read(Sample::draw(rng)), ShareChange::Forget(Sample::draw(rng)),
+        ShareChange::Settings(Sample::draw(rng)),;
+    Join: rng => Join::Joined(Sample::draw(rng)), Join::WithId(Sample::draw(rng)),;
+    GroupStatus: rng =>
         GroupStatus::Empty, GroupStatus::PreparingRebalance, GroupStatus::CompletingRebalance, GroupStatus::Stable,
         GroupStatus::Dead,;
-    ConsumerStatus: chance =>
+    ConsumerStatus: rng =>
         ConsumerStatus::Empty, ConsumerStatus::Assigning, ConsumerStatus::Reconciling, ConsumerStatus::Stable,;
-    Command: chance =>
-        Command::DeleteTopic { topic: Sample::draw(chance) },
-        Command::AllocateProducers { count: Sample::draw(chance) },
-        Command::FinalizeFeatures { features: Sample::draw(chance) },;
-    Ask: chance =>
-        Ask::JoinGroup(Sample::draw(chance)), Ask::SyncGroup(Sample::draw(chance)),
-        Ask::Heartbeat(Sample::draw(chance)), Ask::LeaveGroup(Sample::draw(chance)),
-        Ask::CommitOffsets(Sample::draw(chance)), Ask::FetchOffsets(Sample::draw(chance)),
-        Ask::ListGroups(ListGroups), Ask::DescribeGroups(Sample::draw(chance)),
-        Ask::DeleteGroups(Sample::draw(chance)), Ask::DeleteOffsets(Sample::draw(chance)),
-        Ask::ConsumerHeartbeat(Sample::draw(chance)), Ask::ListConsumerGroups(ListConsumerGroups),
-        Ask::DescribeConsumerGroups(Sample::draw(chance)),
-        Ask::ShareHeartbeat(Sample::draw(chance)), Ask::DescribeShareGroups(Sample::draw(chance)),
-        Ask::AlterShareGroup(Sample::draw(chance)), Ask::ClearOffsets(Sample::draw(chance)),
-        Ask::AlterGroupSettings(Sample::draw(chance)), Ask::ListGroupSettings(Sample::draw(chance)),;
-    Answer: chance =>
-        Answer::JoinGroup(Sample::draw(chance)), Answer::SyncGroup(Sample::draw(chance)), Answer::Heartbeat(()),
-        Answer::LeaveGroup(Sample::draw(chance)), Answer::CommitOffsets(()),
-        Answer::FetchOffsets(Sample::draw(chance)), Answer::ListGroups(Sample::draw(chance)),
-        Answer::DescribeGroups(Sample::draw(chance)), Answer::DeleteGroups(Sample::draw(chance)),
-        Answer::DeleteOffsets(Sample::draw(chance)), Answer::ConsumerHeartbeat(Sample::draw(chance)),
-        Answer::ListConsumerGroups(Sample::draw(chance)), Answer::DescribeConsumerGroups(Sample::draw(chance)),
-        Answer::ShareHeartbeat(Sample::draw(chance)), Answer::DescribeShareGroups(Sample::draw(chance)),
-        Answer::AlterShareGroup(Sample::draw(chance)), Answer::ClearOffsets(()),
-        Answer::AlterGroupSettings(()), Answer::ListGroupSettings(Sample::draw(chance)),;
+    Command: rng =>
+        Command::DeleteTopic { topic: Sample::draw(rng) },
+        Command::AllocateProducers { count: Sample::draw(rng) },
+        Command::FinalizeFeatures { features: Sample::draw(rng) },;
+    Ask: rng =>
+        Ask::JoinGroup(Sample::draw(rng)), Ask::SyncGroup(Sample::draw(rng)),
+        Ask::Heartbeat(Sample::draw(rng)), Ask::LeaveGroup(Sample::draw(rng)),
+        Ask::CommitOffsets(Sample::draw(rng)), Ask::FetchOffsets(Sample::draw(rng)),
+        Ask::ListGroups(ListGroups), Ask::DescribeGroups(Sample::draw(rng)),
+        Ask::DeleteGroups(Sample::draw(rng)), Ask::DeleteOffsets(Sample::draw(rng)),
+        Ask::ConsumerHeartbeat(Sample::draw(rng)), Ask::ListConsumerGroups(ListConsumerGroups),
+        Ask::DescribeConsumerGroups(Sample::draw(rng)),
+        Ask::ShareHeartbeat(Sample::draw(rng)), Ask::DescribeShareGroups(Sample::draw(rng)),
+        Ask::AlterShareGroup(Sample::draw(rng)), Ask::ClearOffsets(Sample::draw(rng)),
+        Ask::AlterGroupSettings(Sample::draw(rng)), Ask::ListGroupSettings(Sample::draw(rng)),;
+    Answer: rng =>
+        Answer::JoinGroup(Sample::draw(rng)), Answer::SyncGroup(Sample::draw(rng)), Answer::Heartbeat(()),
+        Answer::LeaveGroup(Sample::draw(rng)), Answer::CommitOffsets(()),
+        Answer::FetchOffsets(Sample::draw(rng)), Answer::ListGroups(Sample::draw(rng)),
+        Answer::DescribeGroups(Sample::draw(rng)), Answer::DeleteGroups(Sample::draw(rng)),
+        Answer::DeleteOffsets(Sample::draw(rng)), Answer::ConsumerHeartbeat(Sample::draw(rng)),
+        Answer::ListConsumerGroups(Sample::draw(rng)), Answer::DescribeConsumerGroups(Sample::draw(rng)),
+        Answer::ShareHeartbeat(Sample::draw(rng)), Answer::DescribeShareGroups(Sample::draw(rng)),
+        Answer::AlterShareGroup(Sample::draw(rng)), Answer::ClearOffsets(()),
+        Answer::AlterGroupSettings(()), Answer::ListGroupSettings(Sample::draw(rng)),;
 }
 
 impl Sample for () {
@@ -266,8 +266,8 @@ impl Sample for HandOver {
 }
 
 impl Sample for MissingRecords {
-    fn draw(chance: &mut Chance) -> MissingRecords {
-        MissingRecords(Sample::draw(chance), Sample::draw(chance))
+    fn draw(rng: &mut Chance) -> MissingRecords {
+        MissingRecords(Sample::draw(rng), Sample::draw(rng))
     }
 }
 
@@ -279,81 +279,81 @@ impl Sample for NewProducer {
 
 /// A number of bytes that may be asked for, of a core, or of anything else that is counted.
 impl Sample for usize {
-    fn draw(chance: &mut Chance) -> usize {
-        chance.below(PEER_FETCH_BYTES_MAX as u64) as usize
+    fn draw(rng: &mut Chance) -> usize {
+        rng.below(PEER_FETCH_BYTES_MAX as u64) as usize
     }
 }
 
 impl Sample for Duration {
-    fn draw(chance: &mut Chance) -> Duration {
-        Duration::from_nanos(chance.next())
+    fn draw(rng: &mut Chance) -> Duration {
+        Duration::from_nanos(rng.next())
     }
 }
 
 impl Sample for AppendsDone {
-    fn draw(chance: &mut Chance) -> AppendsDone {
-        let accepted = Mono(chance.below(NOW.0));
-        AppendsDone { results: Sample::draw(chance), accepted, durable: NOW }
+    fn draw(rng: &mut Chance) -> AppendsDone {
+        let accepted = Mono(rng.below(NOW.0));
+        AppendsDone { results: Sample::draw(rng), accepted, durable: NOW }
     }
 }
 
 impl Sample for TopicId {
-    fn draw(chance: &mut Chance) -> TopicId {
-        TopicId::from_random(u128::from(chance.next()) << 64 | u128::from(chance.next()))
+    fn draw(rng: &mut Chance) -> TopicId {
+        TopicId::from_random(u128::from(rng.next()) << 64 | u128::from(rng.next()))
     }
 }
 
 impl Sample for Code {
-    fn draw(chance: &mut Chance) -> Code {
-        Code::ALL[chance.below(Code::ALL.len() as u64) as usize]
+    fn draw(rng: &mut Chance) -> Code {
+        Code::ALL[rng.below(Code::ALL.len() as u64) as usize]
     }
 }
 
 /// Short, with letters of more than one byte.
 impl Sample for String {
-    fn draw(chance: &mut Chance) -> String {
-        (0..chance.below(12)).map(|_| ['a', 'b', '-', 'ß', '流'][chance.below(5) as usize]).collect()
+    fn draw(rng: &mut Chance) -> String {
+        (0..rng.below(12)).map(|_| ['a', 'b', '-', 'ß', '流'][rng.below(5) as usize]).collect()
     }
 }
 
 impl Sample for Box<Command> {
-    fn draw(chance: &mut Chance) -> Box<Command> {
-        Box::new(Command::draw(chance))
+    fn draw(rng: &mut Chance) -> Box<Command> {
+        Box::new(Command::draw(rng))
     }
 }
 
 impl Sample for Box<str> {
-    fn draw(chance: &mut Chance) -> Box<str> {
-        String::draw(chance).into()
+    fn draw(rng: &mut Chance) -> Box<str> {
+        String::draw(rng).into()
     }
 }
 
 impl Sample for Bytes {
-    fn draw(chance: &mut Chance) -> Bytes {
-        (0..chance.below(40)).map(|_| chance.next() as u8).collect()
+    fn draw(rng: &mut Chance) -> Bytes {
+        (0..rng.below(40)).map(|_| rng.next() as u8).collect()
     }
 }
 
 impl Sample for BytesMut {
-    fn draw(chance: &mut Chance) -> BytesMut {
-        BytesMut::from(&Bytes::draw(chance)[..])
+    fn draw(rng: &mut Chance) -> BytesMut {
+        BytesMut::from(&Bytes::draw(rng)[..])
     }
 }
 
 impl<T: Sample> Sample for Option<T> {
-    fn draw(chance: &mut Chance) -> Option<T> {
-        bool::draw(chance).then(|| T::draw(chance))
+    fn draw(rng: &mut Chance) -> Option<T> {
+        bool::draw(rng).then(|| T::draw(rng))
     }
 }
 
 impl<T: Sample> Sample for Vec<T> {
-    fn draw(chance: &mut Chance) -> Vec<T> {
-        (0..chance.below(4)).map(|_| T::draw(chance)).collect()
+    fn draw(rng: &mut Chance) -> Vec<T> {
+        (0..rng.below(4)).map(|_| T::draw(rng)).collect()
     }
 }
 
 impl<T: Sample> Sample for Result<T> {
-    fn draw(chance: &mut Chance) -> Result<T> {
-        if bool::draw(chance) { Ok(T::draw(chance)) } else { Err(Error::draw(chance)) }
+    fn draw(rng: &mut Chance) -> Result<T> {
+        if bool::draw(rng) { Ok(T::draw(rng)) } else { Err(Error::draw(rng)) }
     }
 }

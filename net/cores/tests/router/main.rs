@@ -11,7 +11,7 @@ use flumen_cores::{
 use flumen_engine::Acks;
 use flumen_io::IoBackend;
 use flumen_io::local::join2;
-use flumen_io::mem::{Chance, CoreFaults, Faults, MemWorld};
+use flumen_io::mem::{CoreFaults, Faults, MemWorld, Rate};
 use flumen_model::batch::{BatchBuilder, Compression};
 use flumen_model::{Code, Offset, RaftGroupId, Result, ShardId, UnixMillis};
 use node::{CoreMessage, Node, run};
@@ -27,7 +27,7 @@ const PROMPT: Duration = Duration::ZERO;
 /// Messages between cores are often late.
 fn late_messages() -> MemWorld {
     let world = MemWorld::new();
-    let late_message = Chance::per_million(200_000);
+    let late_message = Rate::per_million(200_000);
     let cores = CoreFaults { late_message, late_message_most: SECOND / 20, ..CoreFaults::default() };
     world.set_faults(Faults { cores, ..Faults::default() });
     world

@@ -150,15 +150,15 @@ impl Ledger {
     /// A record's value follows from its mark: most are small, a few large.
     fn value(&self, partition: usize, mark: Mark) -> Vec<u8> {
         let Mark { writer, number } = mark;
-        let mut chance = Chance::new(self.seed ^ number << 8 ^ (partition as u64) << 4 ^ writer as u64);
-        let longest = chance.of(&[200, 200, 200, 200, 2_000, 2_000, 10_000, 60_000]);
-        let filling = chance.below(longest) as usize;
+        let mut rng = Chance::new(self.seed ^ number << 8 ^ (partition as u64) << 4 ^ writer as u64);
+        let longest = rng.of(&[200, 200, 200, 200, 2_000, 2_000, 10_000, 60_000]);
+        let filling = rng.below(longest) as usize;
         let mut value = Vec::with_capacity(HEAD_BYTES + filling + 8);
         value.extend_from_slice(&(writer as u32).to_le_bytes());
         value.extend_from_slice(&(partition as u32).to_le_bytes());
         value.extend_from_slice(&number.to_le_bytes());
         while value.len() < HEAD_BYTES + filling {
-            value.extend_from_slice(&chance.next().to_le_bytes());
+            value.extend_from_slice(&rng.next().to_le_bytes());
         }
         value.truncate(HEAD_BYTES + filling);
         value

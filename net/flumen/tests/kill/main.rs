@@ -33,11 +33,11 @@ const BYTES_AHEAD: u64 = 8 << 20;
 const RECOVERY_MILLIS: u64 = 250;
 
 /// How clients behave here: they come back soon, and do not give up for a busy machine.
-fn settings(chance: &mut Chance) -> Settings {
+fn settings(rng: &mut Chance) -> Settings {
     Settings {
         backoff_max: Duration::from_millis(100),
         delivery_timeout: Duration::from_secs(600),
-        seed: chance.next(),
+        seed: rng.next(),
         ..Settings::default()
     }
 }
@@ -91,9 +91,9 @@ impl Victim<'_> {
     }
 
     /// Starts it and kills it a moment later, wherever it is then.
-    fn start_and_kill(&mut self, chance: &mut Chance) {
+    fn start_and_kill(&mut self, rng: &mut Chance) {
         let mut child = self.command().spawn().unwrap();
-        std::thread::sleep(chance.millis_below(RECOVERY_MILLIS));
+        std::thread::sleep(rng.millis_below(RECOVERY_MILLIS));
         child.kill().unwrap();
         child.wait().unwrap();
         self.kills += 1;
@@ -105,16 +105,16 @@ impl Victim<'_> {
 }
 
 /// Waits for the moment of a kill.
-fn wait_for_the_moment(ledger: &Ledger, chance: &mut Chance) {
+fn wait_for_the_moment(ledger: &Ledger, rng: &mut Chance) {
     let bytes = || ledger.bytes.load(Ordering::Relaxed);
-    let any_moment = chance.one_in(4);
-    let wanted = if any_moment { 0 } else { chance.below(2 * BYTES_A_ROUND) };
+    let any_moment = rng.one_in(4);
+    let wanted = if any_moment { 0 } else { rng.below(2 * BYTES_A_ROUND) };
     ledger.allow(wanted + BYTES_AHEAD);
     let wanted = bytes() + wanted;
     while bytes() < wanted && ledger.goes_on() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    std::thread::sleep(chance.millis_below(50));
+    std::thread::sleep(rng.millis_below(50));
 }
 
 /// Chance may have left something out in a short run.
@@ -135,23 +135,23 @@ fn rounds(
     rounds: u64,
     ledger: &Ledger,
     operator: &Mutex<Operator>,
-    chance: &mut Chance,
+    rng: &mut Chance,
 ) -> Node {
     for round in 0..rounds {
-        wait_for_the_moment(ledger, chance);
+        wait_for_the_moment(ledger, rng);
         let sure = ledger.sure();
         node.kill();
         victim.kills += 1;
         // Every third round at least once.
-        for _ in 0..chance.below(2) + u64::from(round % 3 == 2) {
-            victim.start_and_kill(chance);
+        for _ in 0..rng.below(2) + u64::from(round % 3 == 2) {
+            victim.start_and_kill(rng);
         }
-        if chance.one_in(4) {
+        if rng.one_in(4) {
             assert_checks(victim.data, "a kill leaves no damage");
         }
         node = victim.start();
         assert!(ledger.goes_on(), "somebody failed");
-        verify::verify(node.addr, ledger, &mut operator.lock().unwrap(), &sure, chance);
+        verify::verify(node.addr, ledger, &mut operator.lock().unwrap(), &sure, rng);
         if round % 25 == 24 {
             let records = ledger.records.load(Ordering::Relaxed);
             eprintln!("round {}: {} kills, {records} records", round + 1, victim.kills);
@@ -183,30 +183,30 @@ fn wait_until_deleted_topics_are_gone(data: &Path, live: usize) {
     panic!("deleted topics keep their files for ever");
 }
 
-fn campaign(backend: &str, count: u64, mut chance: Chance) {
+fn campaign(backend: &str, count: u64, mut rng: Chance) {
     let directory = Data(Some(tempfile::tempdir().unwrap()));
     let data = directory.path();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut victim = Victim { backend, data: &data, addr: any, kills: 0 };
     // Killed while it is formatted, too.
-    (0..chance.below(3)).for_each(|_| victim.start_and_kill(&mut chance));
+    (0..rng.below(3)).for_each(|_| victim.start_and_kill(&mut rng));
     let node = victim.start();
     victim.addr = node.addr;
-    let ledger = Ledger::new(chance.next());
-    let operator = Mutex::new(Operator::new(node.addr, chance.fork()));
+    let ledger = Ledger::new(rng.next());
+    let operator = Mutex::new(Operator::new(node.addr, rng.fork()));
     operator.lock().unwrap().admin.create_topic("load", PARTITIONS as u32, &[]).unwrap();
     let addr = node.addr;
     let node = std::thread::scope(|scope| {
         let at_end = StopAtEnd(&ledger);
         let (ledger, operator) = (&ledger, &operator);
         for number in 0..WRITERS {
-            let chance = chance.fork();
-            scope.spawn(move || work(ledger, || writer::write(number, addr, ledger, chance)));
+            let rng = rng.fork();
+            scope.spawn(move || work(ledger, || writer::write(number, addr, ledger, rng)));
         }
-        let (of_reader, of_operator) = (chance.fork(), chance.fork());
+        let (of_reader, of_operator) = (rng.fork(), rng.fork());
         scope.spawn(move || work(ledger, || reader::read(addr, ledger, of_reader)));
         scope.spawn(move || work(ledger, || operator::operate(operator, ledger, of_operator)));
-        let node = rounds(&mut victim, node, count, ledger, operator, &mut chance);
+        let node = rounds(&mut victim, node, count, ledger, operator, &mut rng);
         ledger.allow(BYTES_AHEAD);
         wait_until_everything_was_done(ledger, operator);
         drop(at_end);
@@ -214,12 +214,12 @@ fn campaign(backend: &str, count: u64, mut chance: Chance) {
     });
     let operator = &mut operator.into_inner().unwrap();
     let sure = ledger.sure();
-    verify::verify(addr, &ledger, operator, &sure, &mut chance);
+    verify::verify(addr, &ledger, operator, &sure, &mut rng);
     wait_until_deleted_topics_are_gone(&data, operator.topics.len());
     node.kill();
     assert_checks(&data, "the last kill leaves no damage");
     let node = victim.start();
-    verify::verify(addr, &ledger, operator, &sure, &mut chance);
+    verify::verify(addr, &ledger, operator, &sure, &mut rng);
     node.kill();
     report(&victim, &ledger, operator, count);
 }
@@ -243,9 +243,9 @@ fn report(victim: &Victim<'_>, ledger: &Ledger, operator: &Operator, rounds: u64
 
 #[test]
 fn everything_acked_survives_kill_9_under_load_in_order_and_once() {
-    let mut chance = Chance::of_run("kill -9", "FLUMEN_KILL_SEED");
+    let mut rng = Chance::of_run("kill -9", "FLUMEN_KILL_SEED");
     let rounds = std::env::var("FLUMEN_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().unwrap());
     for backend in BACKENDS {
-        campaign(backend, rounds, chance.fork());
+        campaign(backend, rounds, rng.fork());
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Done {
 pub(crate) struct Operator {
     pub(crate) admin: Admin,
     client: Client,
-    chance: Chance,
+    rng: Chance,
     /// The small topics that are there; no others are.
     pub(crate) topics: BTreeMap<String, Small>,
     /// Ids that topics had which are no more.
@@ -49,20 +49,20 @@ pub(crate) struct Operator {
 }
 
 /// Works until it is told to stop, one thing after the other, and lets others look between two of them.
-pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut chance: Chance) {
+pub(crate) fn operate(operator: &Mutex<Operator>, ledger: &Ledger, mut rng: Chance) {
     while ledger.goes_on() {
         operator.lock().unwrap().something(ledger);
-        std::thread::sleep(chance.millis_below(5) + Duration::from_millis(1));
+        std::thread::sleep(rng.millis_below(5) + Duration::from_millis(1));
     }
 }
 
 impl Operator {
-    pub(crate) fn new(addr: SocketAddr, mut chance: Chance) -> Operator {
-        let client = Client::new(&addr.to_string(), settings(&mut chance));
+    pub(crate) fn new(addr: SocketAddr, mut rng: Chance) -> Operator {
+        let client = Client::new(&addr.to_string(), settings(&mut rng));
         Operator {
             admin: client.admin().unwrap(),
             client,
-            chance,
+            rng,
             topics: BTreeMap::new(),
             gone: BTreeSet::new(),
             lives: 0,
@@ -71,8 +71,8 @@ impl Operator {
     }
 
     fn something(&mut self, ledger: &Ledger) {
-        let name = self.chance.of(&NAMES);
-        match self.chance.below(4) {
+        let name = self.rng.of(&NAMES);
+        match self.rng.below(4) {
             0 => self.trim(ledger),
             1 if self.topics.contains_key(name) => self.delete(name),
             _ if self.topics.contains_key(name) => self.fill(name),
@@ -82,10 +82,10 @@ impl Operator {
 
     /// Trims a partition of `load` to somewhere in what it has.
     fn trim(&mut self, ledger: &Ledger) {
-        let partition = self.chance.below(PARTITIONS as u64) as usize;
+        let partition = self.rng.below(PARTITIONS as u64) as usize;
         let before = {
             let part = &mut ledger.parts()[partition];
-            let to = part.trimmed.asked + self.chance.below(part.end - part.trimmed.asked + 1);
+            let to = part.trimmed.asked + self.rng.below(part.end - part.trimmed.asked + 1);
             part.trimmed.ask(to);
             to
         };
@@ -96,7 +96,7 @@ impl Operator {
     }
 
     fn create(&mut self, name: &str) {
-        let partitions = 1 + self.chance.below(4);
+        let partitions = 1 + self.rng.below(4);
         let made = self.admin.create_topic(name, partitions as u32, &[("segment.bytes", "262144")]);
         let id = match made {
             Ok(id) => Some(id),
@@ -137,11 +137,11 @@ impl Operator {
     /// Writes a few records that say whose they are.
     fn fill(&mut self, name: &str) {
         let topic = self.topics.get_mut(name).expect("it is there");
-        for _ in 0..=self.chance.below(5) {
+        for _ in 0..=self.rng.below(5) {
             self.lives += 1;
-            let partition = self.chance.below(topic.records.len() as u64) as usize;
+            let partition = self.rng.below(topic.records.len() as u64) as usize;
             let mut value = format!("{} {}", self.lives, topic.id).into_bytes();
-            value.resize(value.len() + self.chance.below(30_000) as usize, b'.');
+            value.resize(value.len() + self.rng.below(30_000) as usize, b'.');
             let record = NewRecord::to(name).partition(partition as u32).value(value.clone());
             let acked = topic.producer.send_record(&record).unwrap_or_else(|error| panic!("{name}: {error}"));
             let records = &mut topic.records[partition];

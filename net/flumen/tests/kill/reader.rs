@@ -15,14 +15,14 @@ use std::time::Duration;
 pub(crate) const NAME: &str = "named";
 
 /// Reads until it is told to stop.
-pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut chance: Chance) {
-    let client = Client::new(&addr.to_string(), settings(&mut chance));
+pub(crate) fn read(addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
+    let client = Client::new(&addr.to_string(), settings(&mut rng));
     while ledger.goes_on() {
         let how = SubscriberSettings { name: Some(NAME.to_owned()), ..SubscriberSettings::default() };
         let mut reading = Reading { from: client.subscriber(how).unwrap(), next: [None; PARTITIONS] };
         reading.from.add_topic("load");
-        for _ in 0..=chance.below(8) {
-            reading.some(1 + chance.below(2_000), ledger);
+        for _ in 0..=rng.below(8) {
+            reading.some(1 + rng.below(2_000), ledger);
             reading.commit(ledger);
         }
     }

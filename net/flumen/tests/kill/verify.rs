@@ -25,7 +25,7 @@ pub(crate) fn verify(
     ledger: &Ledger,
     operator: &mut Operator,
     sure: &[Sure],
-    chance: &mut Chance,
+    rng: &mut Chance,
 ) {
     topics(operator);
     positions(&mut operator.admin, ledger, sure);
@@ -39,7 +39,7 @@ pub(crate) fn verify(
             ends.insert((name.clone(), partition), bounds);
         }
     }
-    let read = read_back(addr, &ends, chance);
+    let read = read_back(addr, &ends, rng);
     for ((name, partition), records) in &read {
         let (start, end) = ends[&(name.clone(), *partition)];
         let number = *partition as usize;
@@ -106,9 +106,9 @@ fn bounds(admin: &mut Admin, topic: &str, partition: u32) -> (u64, u64) {
 fn read_back(
     addr: SocketAddr,
     ends: &BTreeMap<Place, (u64, u64)>,
-    chance: &mut Chance,
+    rng: &mut Chance,
 ) -> BTreeMap<Place, Vec<Record>> {
-    let client = Client::new(&addr.to_string(), settings(chance));
+    let client = Client::new(&addr.to_string(), settings(rng));
     let mut subscriber = client.subscriber(SubscriberSettings::default()).unwrap();
     let mut read: BTreeMap<Place, Vec<Record>> =
         ends.keys().map(|place| (place.clone(), Vec::new())).collect();

@@ -16,14 +16,14 @@ use std::time::Duration;
 type Sent = (usize, Mark, u64);
 
 /// Writes until it is told to stop, and then until everything is acked.
-pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut chance: Chance) {
+pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut rng: Chance) {
     let how = ProducerSettings {
         acks: Acks::Quorum,
         idempotence: true,
-        batch_bytes: chance.of(&[1 << 10, 16 << 10, 128 << 10]),
+        batch_bytes: rng.of(&[1 << 10, 16 << 10, 128 << 10]),
         ..ProducerSettings::default()
     };
-    let client = Client::new(&addr.to_string(), settings(&mut chance));
+    let client = Client::new(&addr.to_string(), settings(&mut rng));
     let mut producer = client.producer(how).unwrap();
     let mut under_way: BTreeMap<Ticket, Sent> = BTreeMap::new();
     while ledger.goes_on() {
@@ -33,8 +33,8 @@ pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut chance
             std::thread::sleep(Duration::from_millis(1));
             continue;
         }
-        for _ in 0..=chance.below(200) {
-            let partition = chance.below(PARTITIONS as u64) as usize;
+        for _ in 0..=rng.below(200) {
+            let partition = rng.below(PARTITIONS as u64) as usize;
             let (mark, value) = ledger.next_record(writer, partition);
             let bytes = value.len() as u64;
             let ticket =
@@ -42,7 +42,7 @@ pub(crate) fn write(writer: usize, addr: SocketAddr, ledger: &Ledger, mut chance
             under_way.insert(ticket, (partition, mark, bytes));
             take(&mut producer, &mut under_way, ledger);
         }
-        if chance.one_in(4) {
+        if rng.one_in(4) {
             producer.flush();
         }
     }

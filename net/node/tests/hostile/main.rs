@@ -146,13 +146,13 @@ impl Chance {
 }
 
 /// A frame that begins honest and is then hurt: bytes changed, cut, repeated, or all noise.
-fn hurt(chance: &mut Chance, raft_group: RaftGroupId) -> Bytes {
-    let raft_group = if chance.below(4) == 0 { RaftGroupId(chance.below(16)) } else { raft_group };
-    let offset = Offset(if chance.below(4) == 0 { chance.next() } else { chance.below(4) });
-    let handle = chance.below(4) as u32;
-    let correlation = chance.next() as u32;
-    let small = chance.below(2_000) as u32;
-    let honest = match chance.below(14) {
+fn hurt(rng: &mut Chance, raft_group: RaftGroupId) -> Bytes {
+    let raft_group = if rng.below(4) == 0 { RaftGroupId(rng.below(16)) } else { raft_group };
+    let offset = Offset(if rng.below(4) == 0 { rng.next() } else { rng.below(4) });
+    let handle = rng.below(4) as u32;
+    let correlation = rng.next() as u32;
+    let small = rng.below(2_000) as u32;
+    let honest = match rng.below(14) {
         0 => request(
             correlation,
             &ProduceRequest { group: raft_group, acks: Acks::Quorum, batch: batch(&["fuzz", "fuzz"]) },
@@ -168,13 +168,13 @@ fn hurt(chance: &mut Chance, raft_group: RaftGroupId) -> Bytes {
         3 => {
             request(correlation, &SubscribeRequest { group: raft_group, handle, offset, credit_bytes: small })
         }
-        4 => request(correlation, &CreditRequest { handle, credit_bytes: chance.next() as u32 }),
+        4 => request(correlation, &CreditRequest { handle, credit_bytes: rng.next() as u32 }),
         5 => request(correlation, &UnsubscribeRequest { handle }),
         6 => request(
             correlation,
             &ListOffsetsRequest {
                 group: raft_group,
-                of: OffsetOf::Time(UnixMillis(chance.below(2_000) as i64)),
+                of: OffsetOf::Time(UnixMillis(rng.below(2_000) as i64)),
             },
         ),
         7 => request(correlation, &DescribeRequest { groups: vec![raft_group; 3] }),
@@ -182,7 +182,7 @@ fn hurt(chance: &mut Chance, raft_group: RaftGroupId) -> Bytes {
         9 => request(
             correlation,
             &CommitPositionsRequest {
-                subscription: format!("s{}", chance.below(40)),
+                subscription: format!("s{}", rng.below(40)),
                 positions: vec![Position {
                     group: raft_group,
                     offset,
@@ -191,31 +191,31 @@ fn hurt(chance: &mut Chance, raft_group: RaftGroupId) -> Bytes {
                 }],
             },
         ),
-        10 => request(correlation, &FetchPositionsRequest { subscription: format!("s{}", chance.below(40)) }),
+        10 => request(correlation, &FetchPositionsRequest { subscription: format!("s{}", rng.below(40)) }),
         11 => request(
             correlation,
             &CreateTopicRequest {
-                name: format!("fuzz{}", chance.below(5)),
-                partitions: chance.below(4) as u32,
-                settings: vec![("retention.ms".into(), chance.below(100).to_string())],
+                name: format!("fuzz{}", rng.below(5)),
+                partitions: rng.below(4) as u32,
+                settings: vec![("retention.ms".into(), rng.below(100).to_string())],
             },
         ),
-        12 => request(correlation, &DeleteTopicRequest { name: format!("fuzz{}", chance.below(5)) }),
+        12 => request(correlation, &DeleteTopicRequest { name: format!("fuzz{}", rng.below(5)) }),
         _ => request(correlation, &TrimRequest { group: raft_group, before_offset: offset }),
     };
     let mut bytes = honest.to_vec();
-    match chance.below(8) {
+    match rng.below(8) {
         0 => {
-            let at = chance.below(bytes.len() as u64) as usize;
+            let at = rng.below(bytes.len() as u64) as usize;
             bytes.truncate(at);
         }
-        1 => (0..chance.below(64)).for_each(|_| bytes.push(chance.next() as u8)),
-        2 => bytes.iter_mut().skip(16).for_each(|byte| *byte = chance.next() as u8),
-        3 => bytes.iter_mut().for_each(|byte| *byte = chance.next() as u8),
+        1 => (0..rng.below(64)).for_each(|_| bytes.push(rng.next() as u8)),
+        2 => bytes.iter_mut().skip(16).for_each(|byte| *byte = rng.next() as u8),
+        3 => bytes.iter_mut().for_each(|byte| *byte = rng.next() as u8),
         4 | 5 => {
-            for _ in 0..1 + chance.below(4) {
-                let at = chance.below(bytes.len() as u64) as usize;
-                bytes[at] ^= 1 << chance.below(8);
+            for _ in 0..1 + rng.below(4) {
+                let at = rng.below(bytes.len() as u64) as usize;
+                bytes[at] ^= 1 << rng.below(8);
             }
         }
         _ => {}
@@ -229,23 +229,23 @@ fn random_frames_on_one_connection_never_harm_another() {
     for seed in 0..seeds {
         println!("seed {seed}");
         attack(1000 + seed, move |backend, raft_group| async move {
-            let mut chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
+            let mut rng = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
             let witness = Asker::connect(&backend, 0).await;
             let own = witness.create("own", 1).await[0];
             let before = live::live_bytes();
             for round in 0..25_u64 {
                 let mut raw = Raw::connect(&backend).await;
-                if chance.below(10) > 0 {
+                if rng.below(10) > 0 {
                     raw = Raw::greeted(&backend, 0).await;
                 }
                 let mut all = BytesMut::new();
-                for _ in 0..chance.below(40) {
-                    all.put(hurt(&mut chance, raft_group));
+                for _ in 0..rng.below(40) {
+                    all.put(hurt(&mut rng, raft_group));
                 }
                 let sent = raw.send_within(all.freeze(), SECOND).await;
                 let value = format!("round {round}");
                 assert_eq!(witness.produce(own, &[&value]).await, Ok(Offset(round)), "seed {seed}");
-                if sent && chance.below(2) == 0 {
+                if sent && rng.below(2) == 0 {
                     // Some stay and read what they are told.
                     let _ = flumen_io::local::timeout(&backend, SECOND, async {
                         while let Ok(Some(_)) = raw.frame().await {}

@@ -2,10 +2,10 @@
 //! or not at all, memory stays bounded, and every link comes back by itself.
 
 use super::*;
-use flumen_io::mem::{Chance, Faults, NetFaults};
+use flumen_io::mem::{Faults, NetFaults, Rate};
 use flumen_model::node::limits::PEER_QUEUE_BYTES_MAX;
 
-const ALWAYS: Chance = Chance { per_million: 1_000_000, most: None };
+const ALWAYS: Rate = Rate { per_million: 1_000_000, most: None };
 
 /// Only connections to this node's port are hit.
 fn harm(backend: &MemBackend, to: &Node<MemBackend>, set: impl FnOnce(&mut NetFaults)) {
@@ -25,7 +25,7 @@ fn after_resets_within_frames_messages_come_in_order_or_are_lost() {
         run(seed, |backend| async move {
             let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&backend, two, |net| net.reset = Chance::per_million(30_000));
+            harm(&backend, two, |net| net.reset = Rate::per_million(30_000));
             let mut sent = 0;
             for _ in 0..400 {
                 for _ in 0..3 {
@@ -95,7 +95,7 @@ fn a_black_hole_is_noticed_and_heals() {
 fn refused_and_lost_connects_are_tried_again_for_ever() {
     (0..10).for_each(|seed| {
         cut_and_heal(seed, |net| {
-            (net.reset, net.refused_connect) = (ALWAYS, Chance::per_million(500_000));
+            (net.reset, net.refused_connect) = (ALWAYS, Rate::per_million(500_000));
             net.lost_connect = ALWAYS;
         });
     });

@@ -1,7 +1,7 @@
 //! Three drivers of one group that know each other only over links: they elect, commit, and agree again after every fault.
 
 use super::*;
-use flumen_io::mem::{Chance, Faults};
+use flumen_io::mem::{Faults, Rate};
 use flumen_replication::{Conf, Config, Driver, Entry, EntryKind, Index, Point, Term};
 
 const TICK: Duration = Duration::from_millis(10);
@@ -97,8 +97,8 @@ fn three_nodes_elect_commit_and_agree_after_resets_and_cuts() {
                 if tick == 1_000 {
                     let mut faults = Faults::default();
                     faults.net.hit_per_million = 500_000;
-                    faults.net.reset = Chance::per_million(500);
-                    faults.net.one_way_cut = Chance::per_million(200);
+                    faults.net.reset = Rate::per_million(500);
+                    faults.net.one_way_cut = Rate::per_million(200);
                     backend.world().set_faults(faults);
                 }
                 if tick == 4_000 {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::outgoing::Outgoing;
-use flumen_io::mem::{Chance, Faults, NetFaults};
+use flumen_io::mem::{Faults, NetFaults, Rate};
 use flumen_model::Code;
 use flumen_model::node::limits::{PEER_QUEUE_BYTES_MAX, PEER_RPC_BYTES_MAX};
 
@@ -44,7 +44,7 @@ fn each_request_is_answered_or_its_asker_hears_that_the_link_broke() {
         run(seed, |backend| async move {
             let nodes = cluster(&backend, 2).await;
             let [one, two] = &nodes[..] else { panic!("two") };
-            harm(&backend, two, |net| net.reset = Chance::per_million(30_000));
+            harm(&backend, two, |net| net.reset = Rate::per_million(30_000));
             let (mut open, mut lost, mut seen) = (Vec::new(), 0, (0, 0));
             for number in 0..600_u64 {
                 if number == 500 {

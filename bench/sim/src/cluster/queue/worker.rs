@@ -26,7 +26,7 @@ pub(super) struct Worker {
     queue: Rc<Queue>,
     number: u32,
     guide: Guide,
-    chance: Chance,
+    rng: Chance,
     /// Of its next request; 0 without a session.
     epoch: i32,
     /// Each has a member id of its own.
@@ -39,13 +39,13 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(queue: &Rc<Queue>, number: u32) -> Worker {
         let scene = &queue.scene;
-        let (guide, chance) = (guide(scene, QUEUE), Chance::of(scene.plan.seed, 0x7100 + u64::from(number)));
+        let (guide, rng) = (guide(scene, QUEUE), Chance::of(scene.plan.seed, 0x7100 + u64::from(number)));
         let guide = guide.with_request_timeout(scene.plan.request_timeout(number).max(LOCK));
         Worker {
             queue: queue.clone(),
             number,
             guide,
-            chance,
+            rng,
             epoch: 0,
             sessions: 0,
             term: None,
@@ -57,13 +57,13 @@ impl Worker {
         let scene = self.queue.scene.clone();
         while !scene.is_over() {
             if self.held.is_empty() {
-                let records_max = self.chance.skewed(1, 12);
+                let records_max = self.rng.skewed(1, 12);
                 self.acquire(records_max as i32).await;
                 continue;
             }
-            scene.backend.sleep(Duration::from_millis(self.chance.skewed(1, 30))).await;
-            let some = self.chance.between(1, self.held.len() as u64) as usize;
-            match self.chance.below(60) {
+            scene.backend.sleep(Duration::from_millis(self.rng.skewed(1, 30))).await;
+            let some = self.rng.between(1, self.held.len() as u64) as usize;
+            match self.rng.below(60) {
                 0..2 => self.disconnect(),
                 2 => scene.backend.sleep(LOCK * 3 / 2).await,
                 3 => {

@@ -59,7 +59,7 @@ impl Member {
 
     pub(crate) fn start(&self, backend: &MemBackend, shared: &Shared, incarnation: u64) -> MemberAtWork {
         let plan: Plan = shared.lock().plan.clone();
-        let mut chance = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
+        let mut rng = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
         self.progress.lock().unwrap_or_else(PoisonError::into_inner).clear();
         MemberAtWork {
             own: self.clone(),
@@ -68,12 +68,12 @@ impl Member {
             coordinator: KafkaClient::new(backend, &plan, "member", self.dialect, self.number),
             broker: KafkaClient::new(backend, &plan, "member", self.dialect, self.number),
             session: FetchSession::default(),
-            bytes_max: chance.skewed(1, 1 << 20) as i32,
+            bytes_max: rng.skewed(1, 1 << 20) as i32,
             catalog: Catalog::default(),
             beats_at: 0,
             has_returned: self.lock().belonging.is_some(),
-            is_restless: chance.one_in(1, 2),
-            chance,
+            is_restless: rng.one_in(1, 2),
+            rng,
         }
     }
 
@@ -98,7 +98,7 @@ pub(crate) struct MemberAtWork {
     is_restless: bool,
     /// It belongs to a generation of an earlier life, and has not been heard of since.
     pub(super) has_returned: bool,
-    pub(super) chance: Chance,
+    pub(super) rng: Chance,
 }
 
 impl MemberAtWork {
@@ -108,7 +108,7 @@ impl MemberAtWork {
             if self.own.lock().belonging.is_none() {
                 self.join().await;
             } else {
-                match self.chance.below(60) {
+                match self.rng.below(60) {
                     0 if self.is_restless => self.die(),
                     1 if self.is_restless => self.leave().await,
                     2 if self.is_restless => self.fall_silent().await,
@@ -118,7 +118,7 @@ impl MemberAtWork {
                     _ => self.read().await,
                 }
             }
-            let wait = self.chance.skewed(1, 60);
+            let wait = self.rng.skewed(1, 60);
             self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
@@ -207,7 +207,7 @@ impl MemberAtWork {
 
     async fn fall_silent(&mut self) {
         self.shared.count("members that fell silent", 1);
-        let wait = self.chance.skewed(100, 2_000);
+        let wait = self.rng.skewed(100, 2_000);
         self.backend.sleep(SESSION + Duration::from_millis(wait)).await;
     }
 

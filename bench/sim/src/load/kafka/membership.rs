@@ -185,7 +185,7 @@ impl MemberAtWork {
 
     /// Every partition for one member.
     fn share_out(&mut self, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
-        let turn = self.chance.below(joined.members.len() as u64) as usize;
+        let turn = self.rng.below(joined.members.len() as u64) as usize;
         let share = |(place, member): (usize, &join_group_response::JoinGroupResponseMember)| {
             let is_its = |at: &usize| (at + turn) % joined.members.len() == place;
             let names = self.catalog.names.iter().enumerate().filter(|(at, _)| is_its(at));

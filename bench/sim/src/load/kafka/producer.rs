@@ -82,16 +82,16 @@ impl KafkaProducer {
     ) -> KafkaProducerAtWork {
         let plan = shared.lock().plan.clone();
         let dialect = if self.is_idempotent { Dialect::Java } else { Dialect::Librdkafka };
-        let mut chance = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
+        let mut rng = Chance::of(plan.seed, (incarnation << 8) + u64::from(self.number));
         KafkaProducerAtWork {
             own: self.clone(),
             backend: backend.clone(),
             shared: shared.clone(),
             rpc: KafkaClient::new(backend, &plan, "kafka-producer", dialect, self.number),
             catalog: Catalog::default(),
-            acks: if self.is_idempotent { -1 } else { [-1, 1, 0][chance.below(3) as usize] },
+            acks: if self.is_idempotent { -1 } else { [-1, 1, 0][rng.below(3) as usize] },
             large: plan.large,
-            chance,
+            rng,
         }
     }
 
@@ -109,7 +109,7 @@ pub(crate) struct KafkaProducerAtWork {
     catalog: Catalog,
     acks: i16,
     large: u64,
-    chance: Chance,
+    rng: Chance,
 }
 
 impl KafkaProducerAtWork {
@@ -119,12 +119,12 @@ impl KafkaProducerAtWork {
             self.give_up();
         }
         while self.shared.step() {
-            if self.catalog.seats.is_empty() || self.chance.one_in(1, 8) {
+            if self.catalog.seats.is_empty() || self.rng.one_in(1, 8) {
                 self.look_around().await;
             }
-            let depth = self.chance.between(1, IN_FLIGHT_MAX as u64) as usize;
+            let depth = self.rng.between(1, IN_FLIGHT_MAX as u64) as usize;
             self.round(depth, true).await;
-            let wait = self.chance.skewed(1, 60);
+            let wait = self.rng.skewed(1, 60);
             self.backend.sleep(Duration::from_millis(wait)).await;
         }
     }
@@ -187,8 +187,8 @@ impl KafkaProducerAtWork {
         }
         keys.retain(|key| !kept.partitions[key].open.is_empty());
         let seats: Vec<_> = self.catalog.seats.iter().collect();
-        for _ in 0..self.chance.between(1, 3) {
-            let Some((name, seat)) = self.chance.pick(&seats) else { break };
+        for _ in 0..self.rng.between(1, 3) {
+            let Some((name, seat)) = self.rng.pick(&seats) else { break };
             let may_forget = self.shared.lock().oracle.topics.run(seat.key.topic).wish.memory;
             // What a crash may take back has no numbers that could be counted on.
             if is_quiet(seat.key.topic) || (self.own.is_idempotent && may_forget) {
@@ -231,19 +231,19 @@ impl KafkaProducerAtWork {
         sequence: Option<Sequence>,
         producer: u32,
     ) -> PendingBatch {
-        let codec = [Compression::None, Compression::None, Compression::Lz4][self.chance.below(3) as usize];
+        let codec = [Compression::None, Compression::None, Compression::Lz4][self.rng.below(3) as usize];
         let mut builder = BatchBuilder::new(1 << 20, codec).expect("the codecs are there");
         if let Some(sequence) = sequence {
             builder.set_sequence(sequence);
         }
-        let is_large = self.chance.below(100) < self.large;
-        let count = if is_large { 1 } else { self.chance.skewed(1, RECORDS_MAX) };
+        let is_large = self.rng.below(100) < self.large;
+        let count = if is_large { 1 } else { self.rng.skewed(1, RECORDS_MAX) };
         let bytes_max = if is_large { LARGE_BYTES } else { SMALL_BYTES };
         let (now, wall) = (self.backend.now().0, UnixMillis(self.backend.wall_ms()));
         let kind = if self.own.is_idempotent { ProducerKind::Idempotent } else { ProducerKind::Free };
         let mut ids = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let len = self.chance.skewed(VALUE_BYTES_MIN as u64, bytes_max) as usize;
+            let len = self.rng.skewed(VALUE_BYTES_MIN as u64, bytes_max) as usize;
             let mut sim = self.shared.lock();
             let id = sim.oracle.ledger.next_id();
             sim.oracle.ledger.sending(Sent {

@@ -52,10 +52,10 @@ impl MemberAtWork {
         if wanted.is_empty() {
             return;
         }
-        let is_long_poll = self.chance.one_in(1, 3);
-        let wait_ms = if is_long_poll { self.chance.below(500) as i32 } else { 0 };
-        if self.chance.one_in(1, 4) {
-            self.bytes_max = self.chance.skewed(1, 1 << 20) as i32;
+        let is_long_poll = self.rng.one_in(1, 3);
+        let wait_ms = if is_long_poll { self.rng.below(500) as i32 } else { 0 };
+        if self.rng.one_in(1, 4) {
+            self.bytes_max = self.rng.skewed(1, 1 << 20) as i32;
         }
         let bytes_max = self.bytes_max;
         let part = |((_, number), (_, next)): &(Named, (Seat, u64))| {

@@ -63,7 +63,7 @@ impl ClusterMachine {
             let run = run.as_mut().expect("processes are started by the script of a run");
             let incarnation = 1 + run.processes.iter().filter(|(machine, _)| *machine == self.number).count();
             let process =
-                Process::new(&run.exec, &self.world.0.fate, &format!("{}/{incarnation}", self.name));
+                Process::new(&run.exec, &self.world.0.injector, &format!("{}/{incarnation}", self.name));
             run.processes.push((self.number, Rc::clone(&process)));
             process
         };

@@ -14,7 +14,7 @@ pub(super) use wire::Place;
 use super::backend::MemBackend;
 use super::event_log::EventLog;
 use super::exec::{Bounds, Exec};
-use super::fate::{Fate, FaultCounts};
+use super::injector::{FaultCounts, FaultInjector};
 use super::machine::{REBOOT_NANOS, add_mains, verdict};
 use super::process::{Exit, Process};
 use super::rng::Rng;
@@ -98,9 +98,10 @@ impl MemCluster {
         let is_taken = (0..number).any(|other| self.0.wire.ip(other) == ip);
         assert!(!is_taken, "{name}: another machine has the address {ip}");
         let known = (number as u64, name.to_owned());
-        let fate = Fate::of_machine(known, Rc::clone(&self.0.time), Rc::clone(&self.0.event_log));
+        let injector =
+            FaultInjector::of_machine(known, Rc::clone(&self.0.time), Rc::clone(&self.0.event_log));
         let place = Place { wire: Rc::clone(&self.0.wire), machine: number };
-        let world = MemWorld::of(Rc::new(fate), Some(place));
+        let world = MemWorld::of(Rc::new(injector), Some(place));
         self.0.wire.join(ip, Rc::downgrade(&world.0));
         self.0.machines.borrow_mut().push(world.clone());
         self.0.event_log.set_lines_max(EVENT_LOG_LINES * (number + 1));
@@ -133,7 +134,7 @@ impl MemCluster {
         }
         let exec = Exec::new(Rng::new(seed, SCHEDULER_SALT), trace, Rc::clone(&self.0.time));
         let outside = self.world(0);
-        let process = Process::new(&exec, &outside.0.fate, "script");
+        let process = Process::new(&exec, &outside.0.injector, "script");
         add_mains(&process, &outside, vec![script]);
         let run = Run { exec: Rc::clone(&exec), seed, script: Rc::clone(&process), processes: Vec::new() };
         *self.0.run.borrow_mut() = Some(run);
@@ -201,7 +202,7 @@ impl MemCluster {
 
     fn known(&self, machine: usize) -> ClusterMachine {
         let world = self.world(machine);
-        ClusterMachine::new(self, machine, world.0.fate.machine_name(), world.clone())
+        ClusterMachine::new(self, machine, world.0.injector.machine_name(), world.clone())
     }
 
     /// Resets every open connection between two machines, in the middle of whatever they say.
@@ -255,6 +256,6 @@ impl MemCluster {
 /// A machine takes part in a run.
 fn begin(world: &MemWorld, number: usize, seed: u64, trace: &Rc<Trace>) {
     let own_seed = Rng::new(seed, MACHINE_SALT + number as u64).next();
-    world.begin_run(own_seed, world.0.fate.now(), Rc::clone(trace));
+    world.begin_run(own_seed, world.0.injector.now(), Rc::clone(trace));
     world.boot();
 }

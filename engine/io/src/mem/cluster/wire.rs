@@ -3,7 +3,7 @@
 //! each machine's own network.
 
 use crate::mem::net::Net;
-use crate::mem::pipe::{self, End, Hold, Luck, PipeHandle, Route};
+use crate::mem::pipe::{self, End, Exposure, Hold, PipeHandle, Route};
 use crate::mem::process::{Process, ProcessId};
 use crate::mem::wait::Sleep;
 use crate::mem::world::Inner as World;
@@ -159,7 +159,7 @@ impl Wire {
     }
 
     /// Connects, or is refused; none when nobody answers.
-    fn connect(&self, client: Party, address: SocketAddr, luck: Luck) -> Option<io::Result<End>> {
+    fn connect(&self, client: Party, address: SocketAddr, exposure: Exposure) -> Option<io::Result<End>> {
         let machine = self.server(client.machine, address.ip())?;
         let (there, back) = (self.link(client.machine, machine), self.link(machine, client.machine));
         if there.cut || back.cut || !self.seats.borrow()[machine].is_on.get() {
@@ -171,7 +171,7 @@ impl Wire {
         let is_local = machine == client.machine;
         let ip = if is_local { address.ip() } else { self.ip(client.machine) };
         let from = self.with_net(client.machine, |net| net.client_address(ip))?;
-        let taken = self.with_net(machine, |net| net.take_in(from, address, luck))?;
+        let taken = self.with_net(machine, |net| net.take_in(from, address, exposure))?;
         Some(taken.map(|(end, process)| {
             let (up, down) = end.pipes();
             there.apply(&up);
@@ -259,7 +259,7 @@ impl Place {
         &self,
         process: &Rc<Process>,
         address: SocketAddr,
-        luck: Luck,
+        exposure: Exposure,
         limit: Duration,
     ) -> io::Result<End> {
         let client = Party { machine: self.machine, process: process.id };
@@ -267,7 +267,7 @@ impl Place {
         let mut wait = RETRY_NANOS;
         loop {
             Sleep::new(Rc::clone(process), self.wire.detour(self.machine, address.ip())).await;
-            if let Some(answer) = self.wire.connect(client, address, luck) {
+            if let Some(answer) = self.wire.connect(client, address, exposure) {
                 return answer;
             }
             let left = end.saturating_sub(process.now().0);

@@ -13,7 +13,7 @@ use std::time::Duration;
 #[test]
 fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
     let world = world(|faults| {
-        faults.cores.stall = super::Chance::per_million(2_000);
+        faults.cores.stall = super::Rate::per_million(2_000);
         faults.cores.stall_most = Duration::from_secs(1);
     });
     let turns = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
@@ -53,7 +53,7 @@ fn a_core_that_stalls_runs_nothing_while_the_others_go_on() {
 #[test]
 fn late_messages_stay_in_order_and_none_is_lost() {
     let world = world(|faults| {
-        faults.cores.late_message = super::Chance::per_million(100_000);
+        faults.cores.late_message = super::Rate::per_million(100_000);
         faults.cores.late_message_most = Duration::from_millis(100);
     });
     let mut machine = MemMachine::new(world.clone(), 5);
@@ -128,7 +128,7 @@ fn killing_all_cores_with_power_loss_again_and_again_while_they_recover_loses_no
     for seed in 0..8 {
         let world = world(|faults| {
             faults.disk.shaped_crashes = true;
-            faults.cores.stall = super::Chance::per_million(10_000);
+            faults.cores.stall = super::Rate::per_million(10_000);
             faults.cores.stall_most = Duration::from_millis(20);
         });
         let sure = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);

@@ -1,7 +1,7 @@
 //! Faults of the disk: errors, lies, rot, slowness and what a power loss may do on top.
 
 use super::{ALWAYS, BLOCK, always, errno, filled, half, open, run, world, write};
-use crate::mem::{Chance, Faults, MemWorld, Pace};
+use crate::mem::{Faults, MemWorld, Pace, Rate};
 use crate::{Access, Durability, File, IoBackend};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn a_read_error_passes_and_hits_only_the_named_files() {
-    let world = world(|faults| faults.disk.read_error = Chance::per_million(300_000).on(&["log"]));
+    let world = world(|faults| faults.disk.read_error = Rate::per_million(300_000).on(&["log"]));
     filled(&world, "/log", 1);
     filled(&world, "/other", 1);
     run(&world, 2, |backend| async move {
@@ -354,11 +354,11 @@ fn a_durable_name_may_vanish_at_a_power_loss_and_no_oftener_than_allowed() {
     });
 }
 
-fn half_at_most_two() -> crate::mem::FileChance {
-    let mut chance = half();
-    chance.chance.most = Some(2);
-    chance.paths = vec!["-log".into()];
-    chance
+fn half_at_most_two() -> crate::mem::FileRate {
+    let mut rate = half();
+    rate.rate.most = Some(2);
+    rate.paths = vec!["-log".into()];
+    rate
 }
 
 #[test]

@@ -4,27 +4,27 @@
 use super::{ALWAYS, BLOCK, always, filled, open, run, world, write};
 use crate::local::{join2, timeout};
 use crate::mem::unchanged_tests::{disk_hash, three_runs};
-use crate::mem::{Chance, Faults, FileChance, MemBackend, MemMachine, MemWorld, Outcome, Pace};
+use crate::mem::{Faults, FileRate, MemBackend, MemMachine, MemWorld, Outcome, Pace, Rate};
 use crate::{Access, Durability, File, IoBackend, Listener, Machine, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-fn often() -> FileChance {
-    Chance::per_million(50_000).into()
+fn often() -> FileRate {
+    Rate::per_million(50_000).into()
 }
 
 fn disk(faults: &mut Faults) {
     let disk = &mut faults.disk;
     disk.shaped_crashes = true;
-    disk.vanished_name = Chance::per_million(100_000).at_most(2).into();
-    disk.misdirected_write = Chance::per_million(50_000).at_most(5).into();
-    disk.lost_write = Chance::per_million(50_000).at_most(5).into();
+    disk.vanished_name = Rate::per_million(100_000).at_most(2).into();
+    disk.misdirected_write = Rate::per_million(50_000).at_most(5).into();
+    disk.lost_write = Rate::per_million(50_000).at_most(5).into();
     disk.bit_rot = Pace::every(Duration::from_millis(5)).at_most(50);
     (disk.read_error, disk.write_error, disk.flush_error, disk.dir_flush_error) =
         (often(), often(), often(), often());
-    disk.bad_sectors = Chance::per_million(50_000).at_most(3).into();
+    disk.bad_sectors = Rate::per_million(50_000).at_most(3).into();
     (disk.slow, disk.slow_most) = (often(), Duration::from_millis(500));
     (disk.squeeze, disk.squeeze_free_most) = (Pace::every(Duration::from_millis(20)), 2 * BLOCK);
 }
@@ -32,7 +32,7 @@ fn disk(faults: &mut Faults) {
 fn net(faults: &mut Faults) {
     let net = &mut faults.net;
     net.hit_per_million = 700_000;
-    let often = Chance::per_million(20_000);
+    let often = Rate::per_million(20_000);
     (net.refused_connect, net.lost_connect, net.stall) = (often, often, often);
     (net.reset, net.half_close, net.one_way_cut, net.black_hole, net.dead) =
         (often, often, often, often, often);
@@ -44,13 +44,13 @@ fn clock(faults: &mut Faults) {
     (clock.wall_jump, clock.wall_error_most) =
         (Pace::every(Duration::from_millis(50)), Duration::from_secs(9000));
     (clock.core_ahead_most, clock.core_drift_ppm_most) = (Duration::from_millis(3), 300);
-    (clock.late_timer, clock.late_timer_most) = (Chance::per_million(100_000), Duration::from_millis(300));
+    (clock.late_timer, clock.late_timer_most) = (Rate::per_million(100_000), Duration::from_millis(300));
 }
 
 fn cores(faults: &mut Faults) {
     let cores = &mut faults.cores;
-    (cores.stall, cores.stall_most) = (Chance::per_million(5_000), Duration::from_millis(100));
-    (cores.late_message, cores.late_message_most) = (Chance::per_million(50_000), Duration::from_millis(50));
+    (cores.stall, cores.stall_most) = (Rate::per_million(5_000), Duration::from_millis(100));
+    (cores.late_message, cores.late_message_most) = (Rate::per_million(50_000), Duration::from_millis(50));
 }
 
 fn everything(faults: &mut Faults) {
@@ -167,8 +167,7 @@ fn faults_that_never_hit_leave_trace_and_disk_as_they_were() {
     let bounds_only = |faults: &mut Faults| {
         faults.disk.slow_most = Duration::from_secs(1);
         faults.disk.bit_rot = Pace { every: Duration::ZERO, most: Some(9) };
-        faults.disk.read_error =
-            FileChance { chance: Chance::default().at_most(7), paths: vec!["log".into()] };
+        faults.disk.read_error = FileRate { rate: Rate::default().at_most(7), paths: vec!["log".into()] };
         faults.clock.wall_error_most = Duration::from_secs(1);
         faults.cores.stall_most = Duration::from_secs(1);
         faults.net.hit_per_million = 0;

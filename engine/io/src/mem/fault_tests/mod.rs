@@ -8,7 +8,7 @@ mod mix;
 pub(super) mod net;
 mod space;
 
-use super::{Chance, Faults, FileChance, MemBackend, MemFile, MemMachine, MemWorld};
+use super::{Faults, FileRate, MemBackend, MemFile, MemMachine, MemWorld, Rate};
 use crate::{Access, Buf, Durability, File, IoBackend, Machine};
 use flumen_model::node::limits::BLOCK_BYTES;
 use std::future::Future;
@@ -17,15 +17,15 @@ use std::path::Path;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Hits everything.
-const ALWAYS: Chance = Chance { per_million: 1_000_000, most: None };
+const ALWAYS: Rate = Rate { per_million: 1_000_000, most: None };
 
-fn always() -> FileChance {
+fn always() -> FileRate {
     ALWAYS.into()
 }
 
 /// Hits half of everything.
-fn half() -> FileChance {
-    Chance::per_million(500_000).into()
+fn half() -> FileRate {
+    Rate::per_million(500_000).into()
 }
 
 /// A world with these faults.
@@ -65,7 +65,7 @@ pub(in crate::mem) async fn write(
 
 /// A file of so many blocks, each full of its number and one, without any fault.
 fn filled(world: &MemWorld, path: &'static str, blocks: u64) {
-    let before = world.0.fate.faults().clone();
+    let before = world.0.injector.faults().clone();
     world.set_faults(Faults::default());
     run(world, 1, move |backend| async move {
         let file = open(&backend, path).await;

@@ -2,7 +2,7 @@
 
 use super::{ALWAYS, run, world};
 use crate::local::{join2, timeout};
-use crate::mem::{Chance, Faults, MemBackend, MemStream, MemWorld, NetFaults};
+use crate::mem::{Faults, MemBackend, MemStream, MemWorld, NetFaults, Rate};
 use crate::{IoBackend, Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
 use std::io;
@@ -218,8 +218,8 @@ fn a_dead_connection_stays_dead_after_the_healing() {
 #[test]
 fn connects_are_refused_or_lost_by_chance() {
     let world = net(|net| {
-        net.refused_connect = Chance::per_million(300_000);
-        net.lost_connect = Chance::per_million(300_000);
+        net.refused_connect = Rate::per_million(300_000);
+        net.lost_connect = Rate::per_million(300_000);
         net.connect_timeout = Duration::from_secs(3);
     });
     run(&world, 1, |backend| async move {

@@ -137,22 +137,22 @@ impl History {
     }
 
     /// A Ready: entries from an index on, which may replace others, and how far all is committed.
-    fn write(&mut self, raft_group: RaftGroupId, chance: &mut Chance) {
+    fn write(&mut self, raft_group: RaftGroupId, rng: &mut Chance) {
         let model = self.models.get_mut(&raft_group).expect("it is there");
         let (before, mut first) = (model.committed(), model.log.len());
-        let replaces = chance.below(3) == 0;
+        let replaces = rng.below(3) == 0;
         if replaces {
             // A new leader has other entries from somewhere behind the commit on, one at least.
-            first -= chance.below((first - before) as u64 + 1) as usize;
+            first -= rng.below((first - before) as u64 + 1) as usize;
             model.log.truncate(first);
             model.hard_state.term.0 += 1;
-            model.hard_state.vote = ReplicaId(chance.below(3));
+            model.hard_state.vote = ReplicaId(rng.below(3));
         }
-        for _ in 0..if replaces { 1 + chance.below(2) } else { chance.below(6) } {
-            model.append(chance.below(30_000) as usize);
+        for _ in 0..if replaces { 1 + rng.below(2) } else { rng.below(6) } {
+            model.append(rng.below(30_000) as usize);
         }
         let open = model.last() - model.hard_state.commit.0;
-        model.hard_state.commit.0 += [0, open, chance.below(open + 1)][chance.below(3) as usize];
+        model.hard_state.commit.0 += [0, open, rng.below(open + 1)][rng.below(3) as usize];
         let newly = model.log[before..model.committed()].to_vec();
         let write = Write {
             point: None,
@@ -165,11 +165,11 @@ impl History {
         self.committed.extend(newly.into_iter().map(|entry| (number, raft_group, entry)));
     }
 
-    async fn install(&mut self, raft_group: RaftGroupId, chance: &mut Chance) {
+    async fn install(&mut self, raft_group: RaftGroupId, rng: &mut Chance) {
         self.apply(true).await;
         let model = self.models.get_mut(&raft_group).expect("it is there");
-        let ahead = 1 + chance.below(20);
-        let offset = model.begin.1.0 + model.committed() as u64 + chance.below(ahead + 1);
+        let ahead = 1 + rng.below(20);
+        let offset = model.begin.1.0 + model.committed() as u64 + rng.below(ahead + 1);
         let (index, term) = (Index(model.hard_state.commit.0 + ahead), Term(model.hard_state.term.0 + 1));
         model.hard_state = HardState { term, vote: ReplicaId(1), commit: index };
         model.begin = (index, Offset(offset));
@@ -182,7 +182,7 @@ impl History {
             entries: Vec::new(),
         };
         // One in three has a machine that goes ahead in parts.
-        let machine = vec![7; if chance.below(3) == 0 { 1_200_000 } else { 10 }].into();
+        let machine = vec![7; if rng.below(3) == 0 { 1_200_000 } else { 10 }].into();
         let image = SnapshotState { next_offset: Offset(offset), machine, ..SnapshotState::default() };
         let number = self.begin();
         let log = self.log.raft_group(raft_group).expect("it is there");
@@ -202,22 +202,22 @@ impl History {
         self.backend.sleep(Duration::from_millis(2 * small_files().limits.mark_idle_ms)).await;
     }
 
-    async fn step(&mut self, chance: &mut Chance) {
+    async fn step(&mut self, rng: &mut Chance) {
         self.apply(false).await;
-        let raft_group = RaftGroupId(RAFT_GROUP.0 + chance.below(RAFT_GROUPS));
+        let raft_group = RaftGroupId(RAFT_GROUP.0 + rng.below(RAFT_GROUPS));
         let there = self.log.raft_group(raft_group);
-        match (chance.below(20), there) {
+        match (rng.below(20), there) {
             (_, None) => self.create(raft_group),
             (0, Some(log)) => self.remove(&log).await,
-            (1 | 2, Some(_)) => self.install(raft_group, chance).await,
+            (1 | 2, Some(_)) => self.install(raft_group, rng).await,
             (3..=6, Some(log)) => {
-                self.apply(chance.below(2) == 0).await;
+                self.apply(rng.below(2) == 0).await;
                 self.log.checkpoint(&log, &*self.ear).await.expect("space");
             }
-            _ => self.write(raft_group, chance),
+            _ => self.write(raft_group, rng),
         }
-        if chance.below(2) == 0 {
-            self.backend.sleep(Duration::from_micros(chance.below(400))).await;
+        if rng.below(2) == 0 {
+            self.backend.sleep(Duration::from_micros(rng.below(400))).await;
         }
     }
 }
@@ -243,9 +243,9 @@ async fn live(backend: MemBackend, seed: u64, tell: Sender<Told>) {
         steps: 0,
         replicas: 10,
     };
-    let mut chance = Chance(seed);
-    for _ in 0..chance.below(300) {
-        history.step(&mut chance).await;
+    let mut rng = Chance(seed);
+    for _ in 0..rng.below(300) {
+        history.step(&mut rng).await;
     }
     history.log.close();
     writer.await.expect("sound");

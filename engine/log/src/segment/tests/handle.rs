@@ -134,11 +134,11 @@ fn the_high_watermark_hides_what_is_behind_it() {
         all.iter().for_each(|batch| segments.push(batch.clone()));
         segments.flush(&backend, true, roll(128 * 1024)).await.expect("space");
         segments.evict(usize::MAX);
-        let mut chance = Chance(4);
+        let mut rng = Chance(4);
         for _ in 0..200 {
-            let end = chance.below(segments.end_offset().0 + 1);
-            let from = chance.below(end + 1);
-            let bytes_max = chance.below(300_000) as usize;
+            let end = rng.below(segments.end_offset().0 + 1);
+            let from = rng.below(end + 1);
+            let bytes_max = rng.below(300_000) as usize;
             let got = segments
                 .read(&backend, &budget(), Offset(from), Offset(end), bytes_max)
                 .await

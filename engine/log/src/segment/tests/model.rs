@@ -26,7 +26,7 @@ struct Journal {
 struct Incarnation {
     all: Vec<BatchRef>,
     journal: Journal,
-    chance: Chance,
+    rng: Chance,
     segment_bytes: u64,
     steps: u64,
     tell: Sender<Journal>,
@@ -70,9 +70,9 @@ impl Incarnation {
 
     async fn step(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
         let segment_bytes = self.segment_bytes;
-        match self.chance.below(12) {
+        match self.rng.below(12) {
             0..=4 => {
-                let until = (self.journal.pushed + 1 + self.chance.below(20) as usize).min(self.all.len());
+                let until = (self.journal.pushed + 1 + self.rng.below(20) as usize).min(self.all.len());
                 for batch in &self.all[self.journal.pushed..until] {
                     segments.push(batch.clone());
                 }
@@ -82,13 +82,13 @@ impl Incarnation {
             5 => drop(segments.flush(backend, false, roll(segment_bytes)).await.expect("space")),
             6 => drop(segments.flush(backend, true, roll(segment_bytes)).await.expect("space")),
             7 => {
-                segments.evict(self.chance.below(200_000) as usize);
+                segments.evict(self.rng.below(200_000) as usize);
             }
             8 => self.checkpoint(backend, segments).await,
-            9 if self.chance.below(4) == 0 => {
+            9 if self.rng.below(4) == 0 => {
                 let span = segments.end_offset().0 - self.journal.log_start;
-                let all_of_it = self.chance.below(6) == 0;
-                let by = if all_of_it { span } else { self.chance.below(span / 2 + 1) };
+                let all_of_it = self.rng.below(6) == 0;
+                let by = if all_of_it { span } else { self.rng.below(span / 2 + 1) };
                 self.journal.log_start += by;
                 self.tell();
                 segments.trim(backend, Offset(self.journal.log_start)).await.expect("deletes");
@@ -107,9 +107,9 @@ impl Incarnation {
 
     async fn read(&mut self, backend: &Recorder, segments: &Segments<Recorder>) {
         let end = segments.end_offset().0;
-        let from = self.journal.log_start + self.chance.below(end - self.journal.log_start + 1);
-        let to = from + self.chance.below(end - from + 1);
-        let bytes_max = self.chance.below(200_000) as usize;
+        let from = self.journal.log_start + self.rng.below(end - self.journal.log_start + 1);
+        let to = from + self.rng.below(end - from + 1);
+        let bytes_max = self.rng.below(200_000) as usize;
         let got = segments.read(backend, &budget(), Offset(from), Offset(to), bytes_max).await;
         check_read(
             &self.all[..self.journal.pushed],
@@ -145,33 +145,33 @@ fn protect(backend: &Recorder, state: &SegmentsState) {
 
 fn survives(seed: u64) {
     let world = MemWorld::new();
-    let mut chance = Chance(seed);
+    let mut rng = Chance(seed);
     let all = batches(seed, 1500, 1500, seed.is_multiple_of(3));
-    let segment_bytes = [30_000, 150_000, 512 * 1024, 64 << 20][chance.below(4) as usize];
+    let segment_bytes = [30_000, 150_000, 512 * 1024, 64 << 20][rng.below(4) as usize];
     let mut journal = Journal::default();
     for incarnation in 0..6 {
         let (tell, told) = mpsc::channel();
-        let life_chance = Chance(chance.next());
+        let life_chance = Chance(rng.next());
         let is_last = incarnation == 5;
         // All but the last one are killed.
         let steps = if is_last { 40 } else { u64::MAX };
         let one = Incarnation {
             all: all.clone(),
             journal: journal.clone(),
-            chance: life_chance,
+            rng: life_chance,
             segment_bytes,
             steps,
             tell,
         };
-        let mut machine = MemMachine::new(world.clone(), chance.next()).poll_budget(5_000_000);
+        let mut machine = MemMachine::new(world.clone(), rng.next()).poll_budget(5_000_000);
         if !is_last {
-            machine = machine.stop_after_polls(chance.below(500));
+            machine = machine.stop_after_polls(rng.below(500));
         }
         machine.run(vec![move |backend| one.live(Recorder::new(backend))]).expect("no deadlock");
         journal = told.try_iter().last().unwrap_or(journal);
         assert!(!is_last || journal.finished);
         journal.finished = false;
-        world.crash(chance.next());
+        world.crash(rng.next());
     }
 }
 

@@ -316,14 +316,14 @@ proptest! {
 #[test]
 fn damaged_records_are_written_again_exactly_where_they_lay() {
     for seed in 0..24 {
-        let (world, mut chance) = (MemWorld::new(), Chance(seed));
+        let (world, mut rng) = (MemWorld::new(), Chance(seed));
         let all = batches(seed, 300, 3000, seed % 2 == 0);
         let state = stored(&world, &all, 400_000);
         let sound = world.read_file(file(0, "log")).expect("there");
         match seed % 6 {
             5 => world.cut(file(0, "log"), 0).expect("there"),
-            _ => (0..1 + chance.below(4)).for_each(|_| {
-                world.corrupt(file(0, "log"), chance.below(sound.len() as u64), 1).expect("there");
+            _ => (0..1 + rng.below(4)).for_each(|_| {
+                world.corrupt(file(0, "log"), rng.below(sound.len() as u64), 1).expect("there");
             }),
         }
         run(&world, 2, move |backend| async move {
@@ -339,7 +339,7 @@ fn damaged_records_are_written_again_exactly_where_they_lay() {
                 segments.next_rewrite_range(&backend, &budget(), Offset(0)).await.expect("a sound disk")
             {
                 let wanted = all.iter().filter(|one| one.base_offset >= from.0 && one.last_offset < to.0);
-                let some: Vec<BatchRef> = wanted.take(1 + chance.below(5) as usize).cloned().collect();
+                let some: Vec<BatchRef> = wanted.take(1 + rng.below(5) as usize).cloned().collect();
                 let reached = some.last().map_or(to, |last| Offset(last.last_offset + 1));
                 segments.rewrite(&backend, &some, reached).await.expect("they fit");
             }

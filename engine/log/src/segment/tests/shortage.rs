@@ -4,7 +4,7 @@ use super::support::{DIR, Found, SEED, batches, budget, empty, read_all, roll, r
 use crate::segment::files::ReadFault;
 use crate::segment::{OpenFiles, Segments, SegmentsSpec, delete_all};
 use flumen_io::IoBackend;
-use flumen_io::mem::{Chance, DiskOp, Faults, MemBackend, MemWorld};
+use flumen_io::mem::{DiskOp, Faults, MemBackend, MemWorld, Rate};
 use flumen_model::{Code, Error, Offset, UnixMillis};
 use std::cell::Cell;
 use std::io;
@@ -127,7 +127,7 @@ fn a_check_finds_no_damage_where_opens_fail_for_want_of_a_descriptor() {
         batches(3, 300, 3000, false).into_iter().for_each(|batch| segments.push(batch));
         flush_all(&backend, &segments).await;
         let mut faults = Faults::default();
-        faults.disk.exhausted_open = Chance::per_million(700_000).on(&[DIR]);
+        faults.disk.exhausted_open = Rate::per_million(700_000).on(&[DIR]);
         backend.world().set_faults(faults);
         let mut found = Found::default();
         segments.verify(&backend, &budget(), &mut found).await;

@@ -48,10 +48,10 @@ pub(super) fn batch(
     timestamp: i64,
 ) -> BatchRef {
     let mut builder = BatchBuilder::new(4 << 20, Compression::None).expect("no codec is needed");
-    let mut chance = Chance(index ^ 0xabcd);
+    let mut rng = Chance(index ^ 0xabcd);
     for _ in 0..records {
         let mut value: Vec<u8> =
-            (0..value_bytes.div_ceil(8)).flat_map(|_| chance.next().to_le_bytes()).collect();
+            (0..value_bytes.div_ceil(8)).flat_map(|_| rng.next().to_le_bytes()).collect();
         value.truncate(value_bytes);
         builder.append(UnixMillis(timestamp), None, Some(&value), &[]).expect("fits");
     }
@@ -70,22 +70,22 @@ pub(super) fn batch(
 
 /// Batches of all sizes, dense but for a gap now and then when `gaps`.
 pub(super) fn batches(seed: u64, count: u64, value_bytes_max: u64, gaps: bool) -> Vec<BatchRef> {
-    let mut chance = Chance(seed);
+    let mut rng = Chance(seed);
     let mut offset = 0;
     let mut all = Vec::new();
     for i in 0..count {
-        let value_bytes = match chance.below(10) {
-            0 => chance.below(value_bytes_max * 8),
-            1..=4 => chance.below(64),
-            _ => chance.below(value_bytes_max),
+        let value_bytes = match rng.below(10) {
+            0 => rng.below(value_bytes_max * 8),
+            1..=4 => rng.below(64),
+            _ => rng.below(value_bytes_max),
         };
-        let timestamp = 1_000_000 + i as i64 * 10 + chance.below(200) as i64 - 100;
+        let timestamp = 1_000_000 + i as i64 * 10 + rng.below(200) as i64 - 100;
         // Raft entries that are no batches lie between some.
-        let index = i * 2 + 1 + chance.below(2);
-        let one = batch(index, offset, 1 + chance.below(4), value_bytes as usize, timestamp);
+        let index = i * 2 + 1 + rng.below(2);
+        let one = batch(index, offset, 1 + rng.below(4), value_bytes as usize, timestamp);
         offset = one.last_offset + 1;
-        if gaps && chance.below(20) == 0 {
-            offset += chance.below(1000);
+        if gaps && rng.below(20) == 0 {
+            offset += rng.below(1000);
         }
         all.push(one);
     }

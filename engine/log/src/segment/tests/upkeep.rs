@@ -36,10 +36,10 @@ fn time_lookup_agrees_with_brute_force() {
                 );
             }
             new.iter().for_each(|batch| segments.push(batch.clone()));
-            let mut chance = Chance(seed);
+            let mut rng = Chance(seed);
             for _ in 0..300 {
-                let timestamp = 999_800 + chance.below(7_600) as i64;
-                let from = chance.below(3) * chance.below(segments.end_offset().0 + 1) / 2;
+                let timestamp = 999_800 + rng.below(7_600) as i64;
+                let from = rng.below(3) * rng.below(segments.end_offset().0 + 1) / 2;
                 let found =
                     segments.offset_for_time(&backend, &budget(), Offset(from), UnixMillis(timestamp)).await;
                 let expected = all.iter().find(|b| b.last_offset >= from && b.max_timestamp >= timestamp);
@@ -351,10 +351,10 @@ fn readers_spreader_and_trimmer_do_not_disturb_each_other() {
                 let (backend, segments, all, log_start) =
                     (backend.clone(), segments.clone(), all.clone(), log_start.clone());
                 tasks.push(Box::pin(backend.clone().spawn(async move {
-                    let mut chance = Chance(seed ^ reader);
+                    let mut rng = Chance(seed ^ reader);
                     for _ in 0..150 {
                         let end = segments.end_offset();
-                        let from = log_start.get() + chance.below(end.0 - log_start.get() + 1);
+                        let from = log_start.get() + rng.below(end.0 - log_start.get() + 1);
                         match segments.read(&backend, &budget(), Offset(from), end, 150_000).await {
                             Ok(got) => check_read(&all, from, end.0, 150_000, &got),
                             Err(error) => {

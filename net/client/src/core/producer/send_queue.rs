@@ -284,7 +284,7 @@ impl SendQueue {
         correlation: u32,
         result: Result<ProduceReply>,
         now: Moment,
-        chance: &mut Chance,
+        rng: &mut Chance,
     ) -> (Option<Finished>, bool) {
         let index = self.batches.iter().position(|batch| batch.in_flight == Some(correlation));
         let Some(index) = index else { return (None, false) };
@@ -301,7 +301,7 @@ impl SendQueue {
             }
             Err(error) if is_passing(&error) || error.code == Code::UnknownTopic => {
                 let misrouted = error.kind() == Kind::NotLeader || error.code == Code::UnknownTopic;
-                self.on_retriable_error(index, error, now, chance);
+                self.on_retriable_error(index, error, now, rng);
                 (None, misrouted)
             }
             Err(error) if error.code == Code::OutOfOrderSequence && self.identity.is_some() => {
@@ -324,13 +324,13 @@ impl SendQueue {
         self.finish(index, Ok(found))
     }
 
-    fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, chance: &mut Chance) {
+    fn on_retriable_error(&mut self, index: usize, error: Error, now: Moment, rng: &mut Chance) {
         let batch = &mut self.batches[index];
         // Its wait may have run out, or it was a repeat that was refused before anybody looked whether it is one.
         batch.maybe_appended = true;
         // One wait for all that are refused together.
         if self.not_before <= now {
-            self.not_before = now.plus(self.backoff.wait(chance));
+            self.not_before = now.plus(self.backoff.wait(rng));
         }
         self.last_error = Some(error);
         if self.identity.is_none() && self.batches[index].is_reported {

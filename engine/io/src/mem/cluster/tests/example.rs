@@ -5,7 +5,7 @@
 use super::{BLOCK, PORT, ms, open, receive, start, three, write};
 use crate::local::timeout;
 use crate::mem::{
-    Aim, Chance, ClusterMachine, Faults, Link, MemBackend, MemCluster, MemFile, MemProcess, MemStream,
+    Aim, ClusterMachine, Faults, Link, MemBackend, MemCluster, MemFile, MemProcess, MemStream, Rate,
 };
 use crate::{Durability, IoBackend, Listener, Read, Stream};
 use bytes::{Bytes, BytesMut};
@@ -103,7 +103,7 @@ fn trouble(backend: &MemBackend, cluster: &MemCluster, nodes: &[Rc<Node>]) {
         7 => machine.world().hang_disk(ms(400)),
         8 => {
             let mut faults = Faults::default();
-            faults.disk.slow = Chance::per_million(200_000).on(&["/log"]);
+            faults.disk.slow = Rate::per_million(200_000).on(&["/log"]);
             faults.disk.slow_most = ms(200);
             machine.world().set_faults(faults);
         }

@@ -2,7 +2,7 @@
 
 use super::{PORT, echo, ms, receive, send, start, three};
 use crate::local::{join2, timeout};
-use crate::mem::{Chance, Faults, MemBackend, MemCluster, MemMachine, Outcome};
+use crate::mem::{Faults, MemBackend, MemCluster, MemMachine, Outcome, Rate};
 use crate::{IoBackend, Machine, Receiver, Sender};
 use std::cell::Cell;
 use std::future::{Future, pending};
@@ -17,8 +17,8 @@ fn trace(seed: u64) -> u64 {
     let machines = three(&cluster);
     let mut faults = Faults::default();
     faults.net.hit_per_million = 500_000;
-    faults.net.broken_send = Chance::per_million(100_000);
-    faults.net.stall = Chance::per_million(100_000);
+    faults.net.broken_send = Rate::per_million(100_000);
+    faults.net.stall = Rate::per_million(100_000);
     faults.net.stall_most = ms(20);
     machines[1].world().set_faults(faults);
     let wire = cluster.clone();

@@ -2,7 +2,7 @@
 //! counts what it let happen and keeps the story. Does no harm itself: disk, network, clocks and cores do.
 
 use super::event_log::EventLog;
-use super::faults::{Chance, Corruption, Faults, Pace};
+use super::faults::{Corruption, Faults, Pace, Rate};
 use super::rng::Rng;
 use super::trace::{Trace, What};
 use std::cell::{Cell, Ref, RefCell};
@@ -108,16 +108,16 @@ impl Fault {
 
 /// A fault's stream, how often it happened, and when it is due if time brings it.
 #[derive(Debug)]
-struct Lot {
+struct FaultStream {
     rng: Rng,
     fired: u64,
     due: Option<u64>,
 }
 
 /// The chance of one world. Disk, network, cores and hosts share it.
-pub(super) struct Fate {
+pub(super) struct FaultInjector {
     faults: RefCell<Faults>,
-    lots: RefCell<Vec<Lot>>,
+    streams: RefCell<Vec<FaultStream>>,
     corruptions: RefCell<Vec<Corruption>>,
     may_corrupt: RefCell<Option<CorruptionHook>>,
     trace: RefCell<Rc<Trace>>,
@@ -132,25 +132,30 @@ pub(super) struct Fate {
     machine: (u64, String),
 }
 
-impl Default for Fate {
-    fn default() -> Fate {
-        Fate::of_machine((0, String::new()), Rc::default(), Rc::default())
+impl Default for FaultInjector {
+    fn default() -> FaultInjector {
+        FaultInjector::of_machine((0, String::new()), Rc::default(), Rc::default())
     }
 }
 
-impl std::fmt::Debug for Fate {
+impl std::fmt::Debug for FaultInjector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Fate({:?})", self.faults.borrow())
     }
 }
 
-impl Fate {
+impl FaultInjector {
     /// The fate of a machine that shares time and story with others.
-    pub(super) fn of_machine(machine: (u64, String), now: Rc<Cell<u64>>, event_log: Rc<EventLog>) -> Fate {
-        let lots = NAMES.iter().map(|_| Lot { rng: Rng::new(0, 0), fired: 0, due: None }).collect();
-        let fate = Fate {
+    pub(super) fn of_machine(
+        machine: (u64, String),
+        now: Rc<Cell<u64>>,
+        event_log: Rc<EventLog>,
+    ) -> FaultInjector {
+        let streams =
+            NAMES.iter().map(|_| FaultStream { rng: Rng::new(0, 0), fired: 0, due: None }).collect();
+        let injector = FaultInjector {
             faults: RefCell::default(),
-            lots: RefCell::new(lots),
+            streams: RefCell::new(streams),
             corruptions: RefCell::default(),
             may_corrupt: RefCell::default(),
             trace: RefCell::default(),
@@ -160,14 +165,14 @@ impl Fate {
             acting: RefCell::new(None),
             machine,
         };
-        fate.reseed(0);
-        fate
+        injector.reseed(0);
+        injector
     }
 
     fn reseed(&self, seed: u64) {
-        for (number, lot) in self.lots.borrow_mut().iter_mut().enumerate() {
-            lot.rng = Rng::new(seed, FAULT_SALT + number as u64);
-            lot.due = None;
+        for (number, stream) in self.streams.borrow_mut().iter_mut().enumerate() {
+            stream.rng = Rng::new(seed, FAULT_SALT + number as u64);
+            stream.due = None;
         }
     }
 
@@ -187,7 +192,7 @@ impl Fate {
     pub(super) fn set_faults(&self, faults: Faults) {
         *self.faults.borrow_mut() = faults;
         self.since.set(self.now());
-        self.lots.borrow_mut().iter_mut().for_each(|lot| lot.due = None);
+        self.streams.borrow_mut().iter_mut().for_each(|stream| stream.due = None);
     }
 
     pub(super) fn faults(&self) -> Ref<'_, Faults> {
@@ -208,19 +213,19 @@ impl Fate {
     }
 
     /// Whether an operation meets this fault. Says nothing to anybody: see [`Fate::happened`].
-    pub(super) fn draws(&self, fault: Fault, chance: Chance) -> bool {
-        if chance.per_million == 0 {
+    pub(super) fn draws(&self, fault: Fault, rate: Rate) -> bool {
+        if rate.per_million == 0 {
             return false;
         }
-        let lot = &mut self.lots.borrow_mut()[fault as usize];
-        lot.rng.below(1_000_000) < u64::from(chance.per_million)
-            && chance.most.is_none_or(|most| lot.fired < most)
+        let stream = &mut self.streams.borrow_mut()[fault as usize];
+        stream.rng.below(1_000_000) < u64::from(rate.per_million)
+            && rate.most.is_none_or(|most| stream.fired < most)
     }
 
     /// Whether the fault is due by the time that has passed; what was missed before is not made up for.
     pub(super) fn is_due(&self, fault: Fault, pace: Pace) -> bool {
         let is_due = self.times_due(fault, pace, 1) == 1;
-        if is_due && let Some(due) = &mut self.lots.borrow_mut()[fault as usize].due {
+        if is_due && let Some(due) = &mut self.streams.borrow_mut()[fault as usize].due {
             *due = (*due).max(self.now());
         }
         is_due
@@ -232,21 +237,22 @@ impl Fate {
             return 0;
         }
         let twice = 2 * pace.every.as_nanos().min(u128::from(u64::MAX / 4)) as u64;
-        let lot = &mut self.lots.borrow_mut()[fault as usize];
-        let most = most.min(pace.most.map_or(u64::MAX, |bound| bound.saturating_sub(lot.fired)));
-        let mut due = lot.due.unwrap_or_else(|| self.since.get().saturating_add(1 + lot.rng.below(twice)));
+        let stream = &mut self.streams.borrow_mut()[fault as usize];
+        let most = most.min(pace.most.map_or(u64::MAX, |bound| bound.saturating_sub(stream.fired)));
+        let mut due =
+            stream.due.unwrap_or_else(|| self.since.get().saturating_add(1 + stream.rng.below(twice)));
         let mut times = 0;
         while times < most && due <= self.now() {
-            due = due.saturating_add(1 + lot.rng.below(twice));
+            due = due.saturating_add(1 + stream.rng.below(twice));
             times += 1;
         }
-        lot.due = Some(due);
+        stream.due = Some(due);
         times
     }
 
     /// A number under `end` from the fault's own stream.
     pub(super) fn below(&self, fault: Fault, end: u64) -> u64 {
-        self.lots.borrow_mut()[fault as usize].rng.below(end)
+        self.streams.borrow_mut()[fault as usize].rng.below(end)
     }
 
     /// Heads or tails from the fault's own stream.
@@ -267,14 +273,14 @@ impl Fate {
 
     /// A fault happened: counts it, and tells trace and story.
     pub(super) fn happened<T: Display>(&self, fault: Fault, detail: u64, what: impl FnOnce() -> T) {
-        self.lots.borrow_mut()[fault as usize].fired += 1;
+        self.streams.borrow_mut()[fault as usize].fired += 1;
         self.trace.borrow().event(What::Fault, self.machine.0 << 32 | fault as u64, detail);
         self.log_event(|| format!("FAULT {}: {}", fault.name(), what()));
     }
 
     /// Counts what is no fault that was drawn, but what a power loss or a kill may do anyway.
     pub(super) fn count(&self, fault: Fault, times: u64) {
-        self.lots.borrow_mut()[fault as usize].fired += times;
+        self.streams.borrow_mut()[fault as usize].fired += times;
     }
 
     /// Writes a line of the story, if anybody wants one.
@@ -316,7 +322,7 @@ impl Fate {
     }
 
     pub(super) fn counts(&self) -> FaultCounts {
-        NAMES.iter().copied().zip(self.lots.borrow().iter().map(|lot| lot.fired)).collect()
+        NAMES.iter().copied().zip(self.streams.borrow().iter().map(|stream| stream.fired)).collect()
     }
 }
 
