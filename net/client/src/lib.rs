@@ -39,7 +39,7 @@ pub mod core;
 mod record;
 mod servers;
 mod settings;
-mod tokio_face;
+mod tokio_api;
 
 pub use crate::core::admin::{Subscription, TopicDescription};
 pub use crate::core::producer::ProducerSettings;
@@ -48,7 +48,7 @@ pub use crate::core::worker::WorkerSettings;
 pub use record::{Header, NewRecord, Record, RecordMetadata};
 pub use servers::Servers;
 pub use settings::Settings;
-pub use tokio_face::{Admin, Client, Delivery, Job, Producer, Subscriber, Worker};
+pub use tokio_api::{Admin, Client, Delivery, Job, Producer, Subscriber, Worker};
 
 /// Ids, errors and record batches: the crate `flumen-model` without the tables that belong to the node.
 ///

@@ -5,8 +5,8 @@
 
 mod compatibility;
 mod discovery;
-mod faces;
 mod golden;
+mod loopback;
 mod node;
 mod producer;
 mod purity;

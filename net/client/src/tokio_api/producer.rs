@@ -5,8 +5,8 @@ use crate::core::producer::{ProducerEngine, ProducerSettings, RecordRef};
 use crate::record::NewRecord;
 use crate::servers::Servers;
 use crate::settings::Settings;
-use crate::tokio_face::delivery::Delivery;
-use crate::tokio_face::shared::{Owner, Shared, closed};
+use crate::tokio_api::delivery::Delivery;
+use crate::tokio_api::shared::{Owner, Shared, closed};
 use flumen_model::Result;
 use std::sync::Arc;
 

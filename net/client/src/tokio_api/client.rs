@@ -5,7 +5,7 @@ use crate::core::subscriber::{GroupSettings, SubscriberEngine, SubscriberSetting
 use crate::core::worker::WorkerSettings;
 use crate::servers::Servers;
 use crate::settings::{Settings, member_id};
-use crate::tokio_face::{Admin, Producer, Subscriber, Worker};
+use crate::tokio_api::{Admin, Producer, Subscriber, Worker};
 use flumen_model::Result;
 
 /// Where nodes are and how to behave towards them. Holds no connection: each producer, subscriber and admin has its own.

@@ -4,7 +4,7 @@ use crate::core::calls::CallId;
 use crate::core::subscriber::{Read, Start, SubscriberEngine};
 use crate::record::Record;
 use crate::servers::Servers;
-use crate::tokio_face::shared::{Face, Owner, Shared, closed};
+use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::{Error, Offset, PartitionNumber, Result};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ pub(crate) struct Waiters {
     commits: BTreeMap<CallId, oneshot::Sender<Result<()>>>,
 }
 
-impl Face for SubscriberEngine {
+impl AsyncEngine for SubscriberEngine {
     type Waiters = Waiters;
 
     fn deliver(&mut self, waiters: &mut Waiters) {

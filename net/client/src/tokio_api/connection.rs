@@ -3,7 +3,7 @@
 
 use crate::core::outgoing::Outgoing;
 use crate::core::session::SocketId;
-use crate::tokio_face::shared::{Face, Shared};
+use crate::tokio_api::shared::{AsyncEngine, Shared};
 use bytes::Buf;
 use flumen_model::{Code, Error, Result};
 use std::io::{ErrorKind, IoSlice};
@@ -82,7 +82,7 @@ impl Wire {
 }
 
 /// Runs one connection from its opening to its end.
-pub(crate) async fn run<E: Face>(shared: Arc<Shared<E>>, socket: SocketId) {
+pub(crate) async fn run<E: AsyncEngine>(shared: Arc<Shared<E>>, socket: SocketId) {
     let wire = match open(&shared, socket).await {
         Ok(stream) => Arc::new(Wire {
             stream,
@@ -105,7 +105,7 @@ pub(crate) async fn run<E: Face>(shared: Arc<Shared<E>>, socket: SocketId) {
     }
 }
 
-async fn open<E: Face>(shared: &Arc<Shared<E>>, socket: SocketId) -> Result<TcpStream> {
+async fn open<E: AsyncEngine>(shared: &Arc<Shared<E>>, socket: SocketId) -> Result<TcpStream> {
     let (wait, address) = {
         let mut state = shared.lock();
         let session = state.engine.session();

@@ -4,7 +4,7 @@ use crate::core::admin::{self, AdminCall, AdminEngine, Subscription, TopicDescri
 use crate::core::calls::CallId;
 use crate::servers::Servers;
 use crate::settings::Settings;
-use crate::tokio_face::shared::{Face, Owner, Shared, closed};
+use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use bytes::Bytes;
 use flumen_model::{Error, Offset, PartitionNumber, Result, ShardId, TopicId};
 use flumen_wire::*;
@@ -17,7 +17,7 @@ pub(crate) struct Waiters {
     calls: BTreeMap<CallId, oneshot::Sender<Result<Bytes>>>,
 }
 
-impl Face for AdminEngine {
+impl AsyncEngine for AdminEngine {
     type Waiters = Waiters;
 
     fn deliver(&mut self, waiters: &mut Waiters) {

@@ -6,8 +6,8 @@ use crate::core::worker::{AcquiredRecord, WorkerEngine, WorkerSettings, coalesce
 use crate::record::Record;
 use crate::servers::Servers;
 use crate::settings::Settings;
-use crate::tokio_face::Admin;
-use crate::tokio_face::shared::{Face, Owner, Shared, closed};
+use crate::tokio_api::Admin;
+use crate::tokio_api::shared::{AsyncEngine, Owner, Shared, closed};
 use flumen_model::{Code, Error, Offset, RaftGroupId, Result};
 use flumen_wire::{Settlement, Verdict};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub(crate) struct Waiters {
     worker: Option<Waker>,
 }
 
-impl Face for WorkerEngine {
+impl AsyncEngine for WorkerEngine {
     type Waiters = Waiters;
 
     fn deliver(&mut self, waiters: &mut Waiters) {

@@ -2,7 +2,7 @@
 
 mod blocking;
 mod several;
-mod tokio_face;
+mod tokio_api;
 
 use crate::server::Server;
 use flumen_client::Settings;

@@ -4,7 +4,7 @@
 use crate::core::moment::Moment;
 use crate::core::session::{Engine, SocketId};
 use crate::servers::Servers;
-use crate::tokio_face::connection::{self, Wire};
+use crate::tokio_api::connection::{self, Wire};
 use flumen_model::{Code, Error, Result};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// An engine whose news are handed to those who wait for them.
-pub(crate) trait Face: Engine {
+pub(crate) trait AsyncEngine: Engine {
     /// Who waits.
     type Waiters: Default + Send;
 
@@ -29,7 +29,7 @@ pub(crate) trait Face: Engine {
 }
 
 /// Under the lock.
-pub(crate) struct State<E: Face> {
+pub(crate) struct State<E: AsyncEngine> {
     pub(crate) engine: E,
     pub(crate) waiters: E::Waiters,
     sockets: BTreeMap<SocketId, Arc<Wire>>,
@@ -38,14 +38,14 @@ pub(crate) struct State<E: Face> {
     closed: bool,
 }
 
-impl<E: Face> State<E> {
+impl<E: AsyncEngine> State<E> {
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
 }
 
 /// One client's shared state.
-pub(crate) struct Shared<E: Face> {
+pub(crate) struct Shared<E: AsyncEngine> {
     state: Mutex<State<E>>,
     pub(crate) servers: Servers,
     origin: Instant,
@@ -56,7 +56,7 @@ pub(crate) struct Shared<E: Face> {
     pub(crate) changed: Notify,
 }
 
-impl<E: Face> Shared<E> {
+impl<E: AsyncEngine> Shared<E> {
     /// Begins to run an engine on the current runtime.
     pub(crate) fn start(servers: &Servers, mut engine: E) -> Result<Arc<Shared<E>>> {
         let runtime = Handle::try_current().map_err(|_| {
@@ -208,13 +208,13 @@ impl<E: Face> Shared<E> {
     }
 }
 
-fn drop_socket<E: Face>(state: &mut State<E>, socket: SocketId, error: Error, now: Moment) {
+fn drop_socket<E: AsyncEngine>(state: &mut State<E>, socket: SocketId, error: Error, now: Moment) {
     state.sockets.remove(&socket);
     state.engine.session().lost(socket, error, now);
 }
 
 /// Keeps the time: steps the engine at its deadlines.
-async fn keep<E: Face>(shared: Arc<Shared<E>>) {
+async fn keep<E: AsyncEngine>(shared: Arc<Shared<E>>) {
     loop {
         let next = {
             let mut state = shared.lock();
@@ -243,9 +243,9 @@ async fn keep<E: Face>(shared: Arc<Shared<E>>) {
 }
 
 /// Ends the client when its last handle goes.
-pub(crate) struct Owner<E: Face>(pub(crate) Arc<Shared<E>>);
+pub(crate) struct Owner<E: AsyncEngine>(pub(crate) Arc<Shared<E>>);
 
-impl<E: Face> Drop for Owner<E> {
+impl<E: AsyncEngine> Drop for Owner<E> {
     fn drop(&mut self) {
         self.0.close();
     }

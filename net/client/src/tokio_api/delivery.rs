@@ -3,7 +3,7 @@
 
 use crate::core::producer::{Done, ProducerEngine};
 use crate::record::RecordMetadata;
-use crate::tokio_face::shared::{Face, Shared};
+use crate::tokio_api::shared::{AsyncEngine, Shared};
 use flumen_model::{Error, Result};
 use slab::Slab;
 use std::future::Future;
@@ -44,7 +44,7 @@ impl Waiters {
     }
 }
 
-impl Face for ProducerEngine {
+impl AsyncEngine for ProducerEngine {
     type Waiters = Waiters;
 
     fn deliver(&mut self, waiters: &mut Waiters) {
