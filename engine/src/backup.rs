@@ -12,7 +12,7 @@ use flumen_model::node::limits::{BACKFILL_CHUNK_BYTES, BACKFILL_SEGMENT_BYTES, W
 use flumen_model::{
     Code, Error, NodeId, Offset, PartitionNumber, Pieces, RaftGroupId, Result, ShardId, TopicId,
 };
-use flumen_replication::{Conf, Entry, Index, Point, ReplicaId, Term};
+use flumen_replication::{Conf, Entry, Index, ReplicaId, SnapshotPoint, Term};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 /// Where a backup comes from.
 pub trait Original {
     /// The state of a group, as [`crate::Shard::image`] gives it.
-    fn image(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
+    fn snapshot(&mut self, raft_group: RaftGroupId) -> impl Future<Output = Result<Bytes>>;
     /// Some records, as [`crate::Shard::records`] gives them.
     fn records(
         &mut self,
@@ -69,7 +69,7 @@ impl LogEvents for Machines {
         Some(Pieces { bytes: whole.len(), pieces: Box::new(pieces.into_iter()) })
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: BACKFILL_SEGMENT_BYTES, segment_ms: u64::MAX }
@@ -126,7 +126,7 @@ impl<B: IoBackend> BackupShard<B> {
     ///
     /// # Errors
     /// What the disk says.
-    pub async fn keep_state(&self, raft_group: RaftGroupId, image: &RaftGroupState) -> Result<()> {
+    pub async fn keep_state(&self, raft_group: RaftGroupId, snapshot: &RaftGroupState) -> Result<()> {
         for id in [RaftGroupId::METADATA, RaftGroupId::POSITIONS] {
             self.make(
                 id,
@@ -135,7 +135,7 @@ impl<B: IoBackend> BackupShard<B> {
             )
             .await;
         }
-        self.finish(&self.log.raft_group(raft_group).expect("it was just made"), image).await
+        self.finish(&self.log.raft_group(raft_group).expect("it was just made"), snapshot).await
     }
 
     /// Makes the partitions that a view places here, and deletes those that it does not have.
@@ -168,27 +168,27 @@ impl<B: IoBackend> BackupShard<B> {
     pub async fn copy(
         &self,
         raft_group: RaftGroupId,
-        mut image: RaftGroupState,
+        mut snapshot: RaftGroupState,
         original: &mut impl Original,
     ) -> Result<()> {
         let log = self.log.raft_group(raft_group).expect("the metadata were followed");
-        check_history(&log.state(), &image)?;
-        self.log.follow_snapshot(&log, &image, log.high_watermark());
+        check_history(&log.state(), &snapshot)?;
+        self.log.follow_snapshot(&log, &snapshot, log.high_watermark());
         let mut unkept_bytes = 0;
-        while log.high_watermark() < image.next_offset {
+        while log.high_watermark() < snapshot.next_offset {
             let from = log.high_watermark();
-            match original.records(raft_group, (from, image.next_offset)).await {
+            match original.records(raft_group, (from, snapshot.next_offset)).await {
                 Ok(Records { runs, end }) => {
-                    self.log.copy(&log, &image, (&runs, end), &*self.machines).await?;
+                    self.log.copy(&log, &snapshot, (&runs, end), &*self.machines).await?;
                     unkept_bytes += runs.iter().map(|run| run.len() as u64).sum::<u64>();
                 }
                 // Retention may have been faster.
                 Err(error) if error.code == Code::OffsetOutOfRange => {
                     let start =
-                        RaftGroupState::decode(original.image(raft_group).await?, raft_group)?.log_start;
-                    image.log_start =
-                        Some(start.min(image.next_offset)).filter(|start| *start > from).ok_or(error)?;
-                    self.log.follow_snapshot(&log, &image, from);
+                        RaftGroupState::decode(original.snapshot(raft_group).await?, raft_group)?.log_start;
+                    snapshot.log_start =
+                        Some(start.min(snapshot.next_offset)).filter(|start| *start > from).ok_or(error)?;
+                    self.log.follow_snapshot(&log, &snapshot, from);
                 }
                 Err(error) => return Err(error),
             }
@@ -197,7 +197,7 @@ impl<B: IoBackend> BackupShard<B> {
                 self.checkpoint(&log).await?;
             }
         }
-        self.finish(&log, &image).await?;
+        self.finish(&log, &snapshot).await?;
         log.segments().expect("a partition has segments").trim(&self.backend, log.log_start()).await
     }
 
@@ -218,15 +218,15 @@ impl<B: IoBackend> BackupShard<B> {
     ) {
         if self.log.raft_group(raft_group).is_none() {
             self.wait_for_capacity().await;
-            let birth = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
+            let birth = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([replica]) };
             self.log.create_raft_group(raft_group, topic, number, replica, birth);
         }
     }
 
     /// The machine comes last: it speaks of all records of its image.
-    async fn finish(&self, log: &Rc<RaftGroupLog<B>>, image: &RaftGroupState) -> Result<()> {
-        self.log.follow_snapshot(log, image, image.next_offset);
-        self.machines.0.borrow_mut().insert(log.raft_group(), image.machine.clone());
+    async fn finish(&self, log: &Rc<RaftGroupLog<B>>, snapshot: &RaftGroupState) -> Result<()> {
+        self.log.follow_snapshot(log, snapshot, snapshot.next_offset);
+        self.machines.0.borrow_mut().insert(log.raft_group(), snapshot.machine.clone());
         self.checkpoint(log).await
     }
 
@@ -246,15 +246,15 @@ impl<B: IoBackend> BackupShard<B> {
 }
 
 /// Refuses an original that has lost records since they were copied: here may be the only ones.
-fn check_history(own: &RaftGroupState, image: &RaftGroupState) -> Result<()> {
+fn check_history(own: &RaftGroupState, snapshot: &RaftGroupState) -> Result<()> {
     let is_rewritten =
-        image.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
+        snapshot.epochs.iter().any(|(term, first)| *term > own.start.term && *first < own.next_offset);
     // Offsets jump ahead after a loss, so only the term shows it.
     let has_had_loss = own.next_offset > own.log_start
-        && image.start.term.0.saturating_sub(own.start.term.0) >= Term::LOSS_STEP;
+        && snapshot.start.term.0.saturating_sub(own.start.term.0) >= Term::LOSS_STEP;
     let why = match own.corrupt_range {
         Some(_) => "its copy is damaged",
-        None if is_rewritten || has_had_loss || image.next_offset < own.next_offset => {
+        None if is_rewritten || has_had_loss || snapshot.next_offset < own.next_offset => {
             "it has lost records that the backup has"
         }
         None => return Ok(()),
@@ -270,7 +270,8 @@ mod tests {
     use super::*;
 
     fn state(term: u32, offsets: std::ops::Range<u64>) -> RaftGroupState {
-        let start = Point { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
+        let start =
+            SnapshotPoint { index: Index(1), term: Term(term), conf: Conf::of_voters([ReplicaId(1)]) };
         let (log_start, next_offset) = (Offset(offsets.start), Offset(offsets.end));
         let empty = RaftGroupState::initial(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(1), start);
         RaftGroupState { log_start, next_offset, epochs: vec![(Term(term), log_start)], ..empty }

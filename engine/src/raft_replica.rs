@@ -36,7 +36,7 @@ pub(crate) trait RaftReplica<B: IoBackend> {
     /// Reads the state machine of another replica, to be taken over.
     fn prepare(&self, machine: &Bytes, limits: &Limits) -> Result<()>;
     /// The log began anew: what was prepared is the state machine now.
-    fn begin_anew(&self);
+    fn install_prepared(&self);
     /// Where another replica of the group lives.
     fn place_of(&self, replica: ReplicaId) -> Option<(NodeId, ShardId)>;
 }
@@ -94,7 +94,7 @@ pub struct Records {
 /// ever: questions and answers may be lost.
 pub trait Sources {
     /// What [`Shard::image`](crate::Shard::image) says there.
-    fn image(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes>;
+    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes>;
     /// What [`Shard::records`](crate::Shard::records) says there, of the offsets from the first up to the second.
     fn records(
         &self,

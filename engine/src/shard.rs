@@ -11,7 +11,6 @@ mod epoch;
 mod future_timestamps;
 mod hand_over;
 mod housekeeping;
-mod install;
 mod large;
 mod liveness;
 mod members;
@@ -26,19 +25,20 @@ mod retention;
 mod retire;
 mod scrub;
 mod share_maintenance;
+mod snapshot;
 mod status;
 
 pub use acquire::{AcquireLimits, AcquireResult};
 pub use boot::{Inspected, ShardConfig, batch_bytes_max, inspect};
 use clock::Timed;
 use disk_health::DiskHealth;
-use install::CatchUpState;
 use liveness::PeerLiveness;
 use members::Way;
 use retention::RetentionState;
 pub use retention::{HoldReason, RetentionStatus};
 pub use share_maintenance::DeadLetterRange;
 use share_maintenance::ShareMaintenance;
+use snapshot::CatchUpState;
 pub use status::{ReplicaLag, ShardStatus};
 
 use crate::ack::{Ack, Acks};
@@ -59,7 +59,7 @@ use flumen_log::{LogEvents, Pieces, RaftGroupLog, RollLimits, ShardLog};
 use flumen_model::node::limits::{BLOCK_BYTES, Limits, ORDINARY_BATCH_BYTES_MAX};
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, RaftGroupId, Result, ShardId, TopicId};
-use flumen_replication::{Entry, Point, ReplicaId};
+use flumen_replication::{Entry, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -394,7 +394,7 @@ impl<B: IoBackend> LogEvents for Shard<B> {
     }
 
     fn machine_snapshot(&self, raft_group: RaftGroupId) -> Option<Bytes> {
-        if let Some(coming) = self.copies.machine_of(raft_group) {
+        if let Some(coming) = self.copies.pending_state_machine(raft_group) {
             return Some(coming);
         }
         match (raft_group, &self.control) {
@@ -406,7 +406,7 @@ impl<B: IoBackend> LogEvents for Shard<B> {
 
     fn large_machine(&self, raft_group: RaftGroupId) -> Option<Pieces> {
         let control = self.control.as_ref().filter(|_| raft_group == RaftGroupId::POSITIONS)?;
-        if self.copies.machine_of(raft_group).is_some() { None } else { control.offsets.large() }
+        if self.copies.pending_state_machine(raft_group).is_some() { None } else { control.offsets.large() }
     }
 
     fn open_entries(&self, raft_group: RaftGroupId) -> Option<Vec<Entry>> {
@@ -419,7 +419,7 @@ impl<B: IoBackend> LogEvents for Shard<B> {
         })?
     }
 
-    fn checkpointed(&self, raft_group: RaftGroupId, point: Point) {
+    fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint) {
         self.with_replica(raft_group, |replica| {
             // Where others follow, they may still need what lies before it.
             if let Some(driver) = replica.driver().borrow_mut().as_mut().filter(|_| is_alone(replica.log())) {

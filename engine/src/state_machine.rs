@@ -257,7 +257,7 @@ impl<B: IoBackend, M: StateMachine> RaftReplica<B> for ReplicatedStateMachine<B,
         Ok(())
     }
 
-    fn begin_anew(&self) {
+    fn install_prepared(&self) {
         let prepared = self.prepared.take().expect("it was read before the log began anew");
         *self.machine.borrow_mut() = prepared;
         *self.recent.borrow_mut() = Recent::new(self.log.state().start.index, Vec::new());

@@ -13,7 +13,7 @@ use crate::entry::Entry;
 use crate::flight::Flight;
 use crate::ids::{Index, ReplicaId, Term};
 use crate::ready::Write;
-use crate::state::{Point, Restored};
+use crate::state::{Restored, SnapshotPoint};
 use crate::tally::Tally;
 use crate::view::View;
 pub use members::Candidacy;
@@ -119,7 +119,7 @@ pub struct Driver {
 impl Driver {
     /// The first state of the first members of a group; see [`Restored::birth`]. A replica that joins later
     /// begins with [`Restored::joining`].
-    pub fn bootstrap(point: Point) -> Restored {
+    pub fn bootstrap(point: SnapshotPoint) -> Restored {
         Restored::bootstrap(point)
     }
 
@@ -201,7 +201,7 @@ impl Driver {
     }
 
     /// The start of the log.
-    pub fn start(&self) -> &Point {
+    pub fn start(&self) -> &SnapshotPoint {
         self.raw.store().start()
     }
 

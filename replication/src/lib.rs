@@ -59,6 +59,6 @@ pub use entry::{Entry, EntryKind};
 pub use ids::{Index, ReplicaId, Term};
 pub use message::Message;
 pub use ready::{Ready, Write};
-pub use state::{HardState, Point, Restored, RestoredError};
+pub use state::{HardState, Restored, RestoredError, SnapshotPoint};
 pub use tally::Tally;
 pub use view::Fetch;

@@ -3,7 +3,7 @@
 
 use crate::entry::{EntryKind, kind_of};
 use crate::ids::{ReplicaId, Term};
-use crate::state::Point;
+use crate::state::SnapshotPoint;
 use crate::view::snapshot_of;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
@@ -42,7 +42,7 @@ impl Message {
 
     /// The same snapshot with another point of the same log, at or behind its own: any that is applied somewhere, with the
     /// configuration in force **there**.
-    pub fn with_point(mut self, point: &Point) -> Message {
+    pub fn with_point(mut self, point: &SnapshotPoint) -> Message {
         assert!(self.is_snapshot(), "nothing else has a point");
         self.0.set_snapshot(snapshot_of(point, self.0.to));
         self

@@ -3,7 +3,7 @@
 
 use crate::entry::Entry;
 use crate::message::Message;
-use crate::state::{HardState, Point};
+use crate::state::{HardState, SnapshotPoint};
 
 /// Work for the caller. Never empty: there is something to write or something to send.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Ready {
 pub struct Write {
     /// The log is thrown away and starts anew behind this point (a snapshot). The state machine begins anew as
     /// well: nothing below is handed out any more.
-    pub point: Option<Point>,
+    pub point: Option<SnapshotPoint>,
     /// The newest term, vote and commit.
     pub hard_state: Option<HardState>,
     /// To be appended in order. If the log has entries at or after the first one's index, they are replaced:
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_later_point_throws_away_what_was_before_it() {
         let mut write = entries(1, 5..8);
-        let point = Point { index: Index(20), term: Term(3), conf: Conf::of_voters([ReplicaId(1)]) };
+        let point = SnapshotPoint { index: Index(20), term: Term(3), conf: Conf::of_voters([ReplicaId(1)]) };
         write.merge(Write { point: Some(point.clone()), must_sync: true, ..Write::default() });
         write.merge(entries(3, 21..22));
         assert_eq!((log(&write), write.point), (vec![(21, 3)], Some(point)));

@@ -20,7 +20,7 @@ pub struct HardState {
 
 /// The start of a log: everything up to and including `index` is not in the log any more, or never was.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Point {
+pub struct SnapshotPoint {
     /// The last index before the log.
     pub index: Index,
     /// Its term.
@@ -35,7 +35,7 @@ pub struct Restored {
     /// The newest durable one.
     pub hard_state: HardState,
     /// The start of the log.
-    pub start: Point,
+    pub start: SnapshotPoint,
     /// The configurations that came into force after the start, oldest first, up to `applied`. Records above
     /// `applied` are dropped: their entries are replayed.
     pub confs: Vec<(Index, Conf)>,
@@ -83,7 +83,7 @@ impl Restored {
     ///
     /// # Panics
     /// A log from zero, or one without voters, panics later when a replica joins: so it panics here.
-    pub fn bootstrap(point: Point) -> Restored {
+    pub fn bootstrap(point: SnapshotPoint) -> Restored {
         assert!(
             point.index >= Index(1) && point.term >= Term(1),
             "a group is born behind a point, not at zero"
@@ -165,7 +165,7 @@ impl Restored {
             }
             before = Some(at);
         }
-        let fresh = self.start == Point::default() && self.last.0 == Index(0);
+        let fresh = self.start == SnapshotPoint::default() && self.last.0 == Index(0);
         if self.start.conf.voters.is_empty() && !fresh {
             return Err(RestoredError::Conf(self.start.index, ConfError::Rule("a log without voters")));
         }

@@ -4,7 +4,7 @@
 use crate::conf::Conf;
 use crate::entry::Entry;
 use crate::ids::{Index, Term};
-use crate::state::{HardState, Point, Restored};
+use crate::state::{HardState, Restored, SnapshotPoint};
 use raft::eraftpb::{self, Snapshot};
 use raft::util::limit_size;
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
@@ -35,7 +35,7 @@ pub struct Fetch {
 #[derive(Debug)]
 pub(crate) struct View {
     hard_state: HardState,
-    start: Point,
+    start: SnapshotPoint,
     /// Configurations after the start, oldest first.
     confs: Vec<(Index, Conf)>,
     /// First index of each term, from the start on. Never empty.
@@ -75,7 +75,7 @@ impl View {
     }
 
     /// The start of the log.
-    pub(crate) fn start(&self) -> &Point {
+    pub(crate) fn start(&self) -> &SnapshotPoint {
         &self.start
     }
 
@@ -99,11 +99,11 @@ impl View {
     }
 
     /// The start that a log cut at `index` would have.
-    pub(crate) fn point_at(&self, index: Index) -> Option<Point> {
+    pub(crate) fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         let term = self.term_of(index)?;
         let known = self.confs.partition_point(|(at, _)| *at <= index);
         let conf = known.checked_sub(1).map_or(&self.start.conf, |newest| &self.confs[newest].1);
-        Some(Point { index, term, conf: conf.clone() })
+        Some(SnapshotPoint { index, term, conf: conf.clone() })
     }
 
     /// A change of configuration was applied at `index`.
@@ -144,7 +144,7 @@ impl View {
     }
 
     /// Throws everything away and begins anew behind `point`.
-    pub(crate) fn install(&mut self, point: Point) {
+    pub(crate) fn install(&mut self, point: SnapshotPoint) {
         self.confs.clear();
         self.terms = vec![(point.index, point.term)];
         self.entries = VecDeque::new();
@@ -155,7 +155,7 @@ impl View {
     }
 
     /// Moves the start to `index`, which is applied.
-    pub(crate) fn cut(&mut self, index: Index) -> Point {
+    pub(crate) fn cut(&mut self, index: Index) -> SnapshotPoint {
         let point = self.point_at(index).expect("the cut lies within the log");
         self.confs.retain(|(at, _)| *at > index);
         let runs = self.terms.partition_point(|run| run.0 <= index);
@@ -286,7 +286,7 @@ impl Storage for View {
 }
 
 /// What a receiver is told of the point where its log begins anew.
-pub(crate) fn snapshot_of(point: &Point, to: u64) -> Snapshot {
+pub(crate) fn snapshot_of(point: &SnapshotPoint, to: u64) -> Snapshot {
     let mut conf = point.conf.to_raft();
     if !point.conf.is_member(crate::ids::ReplicaId(to)) {
         conf.learners.push(to);

@@ -2,7 +2,7 @@
 //! test of its program, since the allocator is the program's.
 
 use bytes::Bytes;
-use flumen_replication::{Conf, Config, Driver, EntryKind, Index, Point, ReplicaId, Term};
+use flumen_replication::{Conf, Config, Driver, EntryKind, Index, ReplicaId, SnapshotPoint, Term};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
@@ -46,7 +46,7 @@ fn write(driver: &mut Driver, payload: &Bytes, count: usize) {
 fn an_idle_sole_voter_costs_less_than_5_kib_and_a_write_allocates_nothing_per_entry() {
     let before = BYTES.load(Ordering::Relaxed);
     let conf = Conf::of_voters([ReplicaId(1)]);
-    let start = Point { index: Index(1), term: Term(1), conf };
+    let start = SnapshotPoint { index: Index(1), term: Term(1), conf };
     let mut driver = Box::new(Driver::new(Config::new(ReplicaId(1), 7), Driver::bootstrap(start)));
     driver.campaign(0);
     let payload = Bytes::from_static(&[7; 300]);

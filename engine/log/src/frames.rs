@@ -4,7 +4,7 @@ use crate::journal::{Frame, FrameKind};
 use bytes::Bytes;
 use flumen_model::batch::BatchView;
 use flumen_model::{Code, Error, RaftGroupId, Result};
-use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
+use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, ReplicaId, SnapshotPoint, Term, Write};
 
 /// The frames of one Ready, but for its point.
 pub(crate) fn of_write(raft_group: RaftGroupId, write: &Write) -> Vec<Frame> {
@@ -74,12 +74,12 @@ pub(crate) fn to_hard_state(frame: &Frame) -> HardState {
 }
 
 /// The point of its frame.
-pub(crate) fn to_point(frame: &Frame) -> Result<Point> {
+pub(crate) fn to_point(frame: &Frame) -> Result<SnapshotPoint> {
     let conf = Conf::decode(&frame.payload).map_err(|why| {
         Error::new(
             Code::Corrupt,
             format!("the configuration at the start of group {}: {why}", frame.raft_group),
         )
     })?;
-    Ok(Point { index: Index(frame.index), term: Term(frame.term), conf })
+    Ok(SnapshotPoint { index: Index(frame.index), term: Term(frame.term), conf })
 }

@@ -6,7 +6,7 @@ use crate::segment::{BatchRef, Segments};
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Offset, RaftGroupId};
-use flumen_replication::{Conf, Entry, EntryKind, HardState, Point, Term};
+use flumen_replication::{Conf, Entry, EntryKind, HardState, SnapshotPoint, Term};
 use std::cell::{Cell, Ref, RefCell};
 
 /// The largest Raft index that a group has in one journal file.
@@ -193,7 +193,7 @@ impl<B: IoBackend> RaftGroupLog<B> {
     }
 
     /// Restarts from a snapshot point.
-    pub(crate) fn set_point(&self, point: &Point) {
+    pub(crate) fn set_point(&self, point: &SnapshotPoint) {
         self.state.borrow_mut().start = point.clone();
     }
 

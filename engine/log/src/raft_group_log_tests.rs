@@ -6,7 +6,7 @@ use flumen_model::{PartitionNumber, TopicId};
 use flumen_replication::{Index, ReplicaId, Term};
 
 fn log() -> RaftGroupLog<MemBackend> {
-    let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
+    let start = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
     let state = RaftGroupState::initial(TopicId::INTERNAL, PartitionNumber(0), ReplicaId(7), start);
     RaftGroupLog::new(RaftGroupId::FIRST_DATA, state, None)
 }
@@ -67,7 +67,7 @@ fn damage_grows_to_lower_offsets_and_keeps_its_end_where_one_is_known() {
 fn an_accepted_loss_lets_the_log_go_on_behind_it_with_nothing_committed_that_is_not_there() {
     let log = log();
     let start = log.state().start.clone();
-    log.set_point(&Point { index: Index(8), term: Term(3), ..start });
+    log.set_point(&SnapshotPoint { index: Index(8), term: Term(3), ..start });
     log.set_hard_state(HardState { term: Term(2), vote: ReplicaId(7), commit: Index(40) });
     log.set_corrupt_range(corrupt(10, 30));
     log.accept_loss();

@@ -4,7 +4,7 @@
 use crate::codec::{Reader, put_bytes};
 use bytes::{BufMut, Bytes, BytesMut};
 use flumen_model::{Code, Error, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
-use flumen_replication::{Conf, HardState, Index, Point, ReplicaId, Term};
+use flumen_replication::{Conf, HardState, Index, ReplicaId, SnapshotPoint, Term};
 
 /// The newest version that this code reads. It writes 1 where that says all.
 const VERSION: u8 = 2;
@@ -28,7 +28,7 @@ pub struct RaftGroupState {
     /// This replica's own id. A wiped disk has a new one.
     pub replica: ReplicaId,
     /// Where the Raft log of this replica starts: applied index, its term and the configuration in force.
-    pub start: Point,
+    pub start: SnapshotPoint,
     /// The newest hard state when this was written.
     pub hard_state: HardState,
     /// Records below this offset are deleted.
@@ -53,7 +53,7 @@ impl RaftGroupState {
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,
-        start: Point,
+        start: SnapshotPoint,
     ) -> RaftGroupState {
         let hard_state = HardState { term: start.term, vote: ReplicaId(0), commit: start.index };
         RaftGroupState {
@@ -154,7 +154,7 @@ impl RaftGroupState {
         let segments = reader.bytes()?;
         let machine = reader.bytes()?;
         reader.end()?;
-        let start = Point { index, term, conf };
+        let start = SnapshotPoint { index, term, conf };
         Ok(RaftGroupState {
             topic,
             partition,

@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 
 fn state() -> RaftGroupState {
-    let start = Point { index: Index(7), term: Term(3), conf: Conf::of_voters([ReplicaId(17)]) };
+    let start = SnapshotPoint { index: Index(7), term: Term(3), conf: Conf::of_voters([ReplicaId(17)]) };
     let mut state = RaftGroupState::initial(
         TopicId(uuid::Uuid::from_u128(0x0102)),
         PartitionNumber(5),

@@ -25,7 +25,7 @@ use flumen_io::IoBackend;
 use flumen_io::local::Notify;
 use flumen_model::node::limits::{CHUNK_BYTES, Limits};
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, ShardId, TopicId};
-use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
+use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -95,7 +95,7 @@ pub trait LogEvents {
         None
     }
     /// A checkpoint is durable: Raft's own log may forget what it covers.
-    fn checkpointed(&self, raft_group: RaftGroupId, point: Point);
+    fn checkpointed(&self, raft_group: RaftGroupId, point: SnapshotPoint);
     /// How large a group's segments may grow and how old, in bytes and milliseconds.
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits;
 }
@@ -256,7 +256,7 @@ impl<B: IoBackend> ShardLog<B> {
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,
-        start: Point,
+        start: SnapshotPoint,
     ) -> Rc<RaftGroupLog<B>> {
         let log = self.register_raft_group(
             raft_group,
@@ -286,7 +286,7 @@ impl<B: IoBackend> ShardLog<B> {
         topic: TopicId,
         partition: PartitionNumber,
         replica: ReplicaId,
-        mut start: Point,
+        mut start: SnapshotPoint,
         lost: Lost,
     ) -> Rc<RaftGroupLog<B>> {
         start.index = start.index.max(lost.index_max);

@@ -155,10 +155,10 @@ impl<B: IoBackend> RaftReplica<B> for Partition<B> {
         Ok(())
     }
 
-    fn begin_anew(&self) {
+    fn install_prepared(&self) {
         let prepared = self.prepared.take().expect("it was read before the log began anew");
         *self.producers.borrow_mut() = prepared.producers;
-        self.sharing.begin_anew(prepared.shares);
+        self.sharing.install_prepared(prepared.shares);
         let start = self.log.state().start.index;
         self.noted.set(start);
         self.proposed.take();

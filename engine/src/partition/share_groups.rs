@@ -75,7 +75,7 @@ impl ShareState {
     }
 
     /// Another replica's state takes the place of this one's.
-    pub(super) fn begin_anew(&self, shares: Shares) {
+    pub(super) fn install_prepared(&self, shares: Shares) {
         *self.shares.borrow_mut() = shares;
         self.drop_acquisitions();
     }

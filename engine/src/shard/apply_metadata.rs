@@ -12,7 +12,7 @@ use flumen_log::RaftGroupLog;
 use flumen_log::recovery::Lost;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, PartitionNumber, RaftGroupId, Result, TopicId};
-use flumen_replication::{Conf, Config, Driver, Index, Point, ReplicaId, Restored, Term};
+use flumen_replication::{Conf, Config, Driver, Index, ReplicaId, Restored, SnapshotPoint, Term};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,8 +29,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where every group's log begins, the same on all its first replicas. Never at zero: a log from zero cannot take in another
 /// replica. Only those that come later begin at zero, and take over a point of the others.
-pub(super) fn initial_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_base: u32) -> Point {
-    Point { index: Index(1), term: Term(epoch_base + 1), conf: Conf::of_voters(replicas) }
+pub(super) fn initial_point(replicas: impl IntoIterator<Item = ReplicaId>, epoch_base: u32) -> SnapshotPoint {
+    SnapshotPoint { index: Index(1), term: Term(epoch_base + 1), conf: Conf::of_voters(replicas) }
 }
 
 /// Whether a partition's replica here has heard from its leader.
@@ -47,7 +47,7 @@ pub(super) struct NewReplica {
     replica: ReplicaId,
     replicas: Replicas,
     settings: Rc<TopicSettings>,
-    start: Point,
+    start: SnapshotPoint,
     /// What is known of it, if it was here once.
     lost: Option<Lost>,
     /// It came into the world with its topic.
@@ -130,7 +130,7 @@ impl<B: IoBackend> Shard<B> {
                 known => {
                     let start = match is_initial {
                         true => initial_point(partition.initial_replicas.ids(), partition.leader_epoch_base),
-                        false => Point::default(),
+                        false => SnapshotPoint::default(),
                     };
                     // The traces of a group that is here, or comes back while the shard runs, are those of the replica before.
                     let are_its_own = known.is_none() && (is_first || !self.has_view.get());
@@ -188,7 +188,7 @@ impl<B: IoBackend> Shard<B> {
             let mut made: Vec<_> = some.iter().map(|new_replica| self.create(new_replica)).collect();
             self.flush();
             // Nobody waits for those that move in.
-            made.retain(|one| one.log.state().start != Point::default());
+            made.retain(|one| one.log.state().start != SnapshotPoint::default());
             self.wait_for_leaders(&made, until).await?;
         }
         Ok(())
@@ -248,11 +248,11 @@ impl<B: IoBackend> Shard<B> {
         topic: TopicId,
         number: PartitionNumber,
         replica: ReplicaId,
-        start: Point,
+        start: SnapshotPoint,
     ) -> (Rc<RaftGroupLog<B>>, Driver) {
         let log = self.log.create_raft_group(raft_group, topic, number, replica, start.clone());
         let restored =
-            if start == Point::default() { Restored::joining() } else { Restored::bootstrap(start) };
+            if start == SnapshotPoint::default() { Restored::joining() } else { Restored::bootstrap(start) };
         (log, self.new_driver(raft_group, replica, restored))
     }
 

@@ -2,7 +2,7 @@
 //! has them, piece by piece. Until it has them all it votes, and neither leads nor serves.
 
 use super::Shard;
-use super::install::ANSWER_WITHIN;
+use super::snapshot::REQUEST_TIMEOUT;
 use crate::metadata::{MetadataView, Move, Side};
 use crate::partition::Partition;
 use crate::raft_replica::{RaftReplica, Records};
@@ -223,7 +223,7 @@ impl<B: IoBackend> Shard<B> {
         });
         let at = others.get(turn % others.len().max(1)).copied().ok_or_else(unavailable)?;
         let response = sources.ok_or_else(unavailable)?.records(at, partition.raft_group(), range);
-        timeout(&self.backend, ANSWER_WITHIN, response).await.map_err(|_| unavailable())?
+        timeout(&self.backend, REQUEST_TIMEOUT, response).await.map_err(|_| unavailable())?
     }
 
     /// Waits behind a piece: what is written now goes first. A throttle may be lifted meanwhile, or the replica be let go.

@@ -2,10 +2,10 @@
 
 use super::apply_metadata::initial_point;
 use super::disk_health::DiskHealth;
-use super::install::CatchUpState;
 use super::liveness::PeerLiveness;
 use super::retention::RetentionState;
 use super::share_maintenance::ShareMaintenance;
+use super::snapshot::CatchUpState;
 use super::{Shard, UNFLUSHED_BYTES_MAX};
 use crate::control::Control;
 use crate::figures::Figures;
@@ -25,7 +25,7 @@ use flumen_log::{RaftGroupLog, RaftGroupState, ShardLogSpec};
 use flumen_model::batch::BatchView;
 use flumen_model::node::topic::TopicSettings;
 use flumen_model::{Code, Error, NodeId, Offset, PartitionNumber, RaftGroupId, Result, TopicId};
-use flumen_replication::{Entry, EntryKind, Point, ReplicaId};
+use flumen_replication::{Entry, EntryKind, ReplicaId, SnapshotPoint};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -261,7 +261,7 @@ impl<B: IoBackend> Shard<B> {
         members: &[NodeId],
     ) -> Control<B> {
         let point = match members {
-            [] => Point::default(),
+            [] => SnapshotPoint::default(),
             _ => initial_point(members.iter().map(|node| state_replica(*node, None)), 0),
         };
         let mut parts = |id: RaftGroupId| match found.remove(&id) {

@@ -24,7 +24,7 @@ impl<B: IoBackend> Shard<B> {
     pub fn receive(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
         // The leader has in memory no more of what this replica lacks.
         if message.is_snapshot() {
-            return self.install(raft_group, message);
+            return self.install_snapshot(raft_group, message);
         }
         let bytes = message.payload_bytes();
         // Without room nothing is taken, and the leader sends again: a follower must not grow the journal.

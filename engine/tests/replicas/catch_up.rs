@@ -22,7 +22,10 @@ fn a_node_that_was_away_for_long_begins_anew_and_then_gets_every_record() {
         cluster.sleep(0, 1000).await;
         let written = producers.finish().await;
         cluster.judge(&topic, &written).await;
-        assert!(cluster.wire.shard(offline).unwrap().installs() > 0, "it was not away for long enough");
+        assert!(
+            cluster.wire.shard(offline).unwrap().snapshots_installed() > 0,
+            "it was not away for long enough"
+        );
     });
 }
 
@@ -62,7 +65,7 @@ fn while_records_are_missing_a_replica_never_serves_and_what_others_have_is_enou
         cluster.wire.hold_records(true);
         cluster.wire.heal();
         let back = cluster.wire.shard(offline).unwrap();
-        while back.installs() == 0 {
+        while back.snapshots_installed() == 0 {
             cluster.sleep(0, 2).await;
         }
         // Nobody but this one and another is left, which may have the shorter log.
@@ -107,7 +110,7 @@ fn a_restarted_leader_needs_no_install_for_a_follower_that_is_a_little_behind() 
         cluster.wire.heal();
         let written = producers.finish().await;
         cluster.judge(&topic, &written).await;
-        assert_eq!(cluster.wire.shard(behind).unwrap().installs(), 0);
+        assert_eq!(cluster.wire.shard(behind).unwrap().snapshots_installed(), 0);
     });
 }
 

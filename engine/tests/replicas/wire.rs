@@ -172,8 +172,8 @@ impl Port {
 }
 
 impl Sources for Port {
-    fn image(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
-        self.ask(node, move |shard| async move { shard.image(raft_group).await })
+    fn snapshot(&self, (node, _): (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
+        self.ask(node, move |shard| async move { shard.snapshot(raft_group).await })
     }
 
     fn records(

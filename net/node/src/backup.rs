@@ -150,7 +150,7 @@ async fn open_shards<B: IoBackend>(
 }
 
 async fn image(original: &mut impl Original, raft_group: RaftGroupId) -> Result<RaftGroupState> {
-    RaftGroupState::decode(original.image(raft_group).await?, raft_group)
+    RaftGroupState::decode(original.snapshot(raft_group).await?, raft_group)
 }
 
 /// Whoever names the directory of a running node means to copy that, and must not be told to stop it.

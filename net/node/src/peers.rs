@@ -238,7 +238,7 @@ impl<B: IoBackend> Copies<B> {
 }
 
 impl<B: IoBackend> Sources for Copies<B> {
-    fn image(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
+    fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
         self.ask(at, GroupImage(raft_group))
     }
 

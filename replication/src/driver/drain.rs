@@ -7,7 +7,7 @@ use crate::conf::Conf;
 use crate::entry::{Entry, EntryKind};
 use crate::ids::Index;
 use crate::ready::{Ready, Write};
-use crate::state::{HardState, Point};
+use crate::state::{HardState, SnapshotPoint};
 use raft::eraftpb;
 
 /// An empty buffer larger than this gives its memory back.
@@ -164,7 +164,7 @@ impl Driver {
     ///
     /// # Panics
     /// When `to` is not applied, or not what [`Driver::point_at`] gives.
-    pub fn compact(&mut self, to: Point) {
+    pub fn compact(&mut self, to: SnapshotPoint) {
         assert!(to.index <= self.applied, "only what is applied can be cut off");
         if to.index > self.start().index {
             let known = self.raw.mut_store().cut(to.index);
@@ -174,7 +174,7 @@ impl Driver {
 
     /// The start that a log cut at `index` has: its term, and the configuration in force **there**. `None` if
     /// the log does not reach there.
-    pub fn point_at(&self, index: Index) -> Option<Point> {
+    pub fn point_at(&self, index: Index) -> Option<SnapshotPoint> {
         self.raw.store().point_at(index)
     }
 }
@@ -200,12 +200,12 @@ fn shrink_idle<T>(buffer: &mut Vec<T>) {
     }
 }
 
-fn point_of(snapshot: &eraftpb::Snapshot) -> Option<Point> {
+fn point_of(snapshot: &eraftpb::Snapshot) -> Option<SnapshotPoint> {
     if snapshot.is_empty() {
         return None;
     }
     let metadata = snapshot.get_metadata();
-    Some(Point {
+    Some(SnapshotPoint {
         index: Index(metadata.index),
         term: crate::ids::Term::from_raft(metadata.term),
         conf: Conf::from_raft(metadata.get_conf_state()),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 fn fresh() -> Restored {
     let conf = Conf::of_voters([ReplicaId(1)]);
-    Driver::bootstrap(Point { index: Index(1), term: Term(1), conf })
+    Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf })
 }
 
 fn leader() -> Driver {
@@ -30,7 +30,7 @@ fn take(driver: &mut Driver) -> Vec<Entry> {
 #[test]
 fn a_log_that_has_lost_what_it_acked_does_not_follow_a_commit_beyond_its_end() {
     let conf = Conf::of_voters([ReplicaId(1), ReplicaId(2)]);
-    let restored = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
+    let restored = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
     let mut driver = Driver::new(Config::new(ReplicaId(1), 7), restored);
     let mut heartbeat = raft::eraftpb::Message { from: 2, to: 1, term: 2, commit: 9, ..Default::default() };
     heartbeat.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeat);

@@ -12,7 +12,7 @@ fn good() -> Restored {
     let conf = Conf::of_voters([ReplicaId(1)]);
     Restored {
         hard_state: HardState { term: Term(4), vote: ReplicaId(1), commit: Index(12) },
-        start: Point { index: Index(9), term: Term(2), conf: conf.clone() },
+        start: SnapshotPoint { index: Index(9), term: Term(2), conf: conf.clone() },
         confs: vec![(Index(10), conf)],
         entries: vec![entry(11, 3), entry(12, 3), entry(13, 4)],
         applied: Index(10),
@@ -31,7 +31,7 @@ fn with(change: impl FnOnce(&mut Restored)) -> Result<(), RestoredError> {
 fn an_honest_disk_is_accepted() {
     assert_eq!(good().check(), Ok(()));
     assert_eq!(Restored::joining().check(), Ok(()));
-    let point = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
+    let point = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([ReplicaId(7)]) };
     assert_eq!(Restored::bootstrap(point).check(), Ok(()));
     assert_eq!(with(|r| r.entries.insert(0, entry(10, 2))), Ok(()), "an applied entry too many");
     assert_eq!(

@@ -17,7 +17,7 @@ fn entry(index: u64, term: u32) -> Entry {
 
 /// Born behind 5.1, with 6..=12 in the terms 1 1 2 2 4 4 4, and nothing applied.
 fn view() -> View {
-    let point = Point { index: Index(5), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) };
+    let point = SnapshotPoint { index: Index(5), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) };
     let mut view = View::new(Restored::bootstrap(point));
     let terms = [1, 1, 2, 2, 4, 4, 4];
     view.append(&terms.iter().zip(6..).map(|(term, index)| entry(index, *term)).collect::<Vec<_>>());
@@ -76,7 +76,7 @@ fn a_snapshot_throws_everything_away() {
     let mut view = view();
     view.note_conf(Index(7), Conf::of_voters([ReplicaId(1), ReplicaId(2)]));
     let conf = Conf::of_voters([ReplicaId(3)]);
-    view.install(Point { index: Index(40), term: Term(6), conf: conf.clone() });
+    view.install(SnapshotPoint { index: Index(40), term: Term(6), conf: conf.clone() });
     assert_eq!((view.conf(), view.last_index().expect("known")), ((Index(40), &conf), 40));
     assert_eq!(view.term_of(Index(12)), None);
     view.append(&[entry(41, 6)]);
@@ -117,7 +117,7 @@ fn an_answer_that_is_not_this_log_is_not_sent() {
 #[test]
 fn an_answer_is_forgotten_when_its_tail_is_replaced_or_the_log_begins_anew() {
     let begin_anew = |view: &mut View| {
-        view.install(Point { index: Index(6), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) });
+        view.install(SnapshotPoint { index: Index(6), term: Term(1), conf: Conf::of_voters([ReplicaId(1)]) });
         view.append(&[entry(7, 5), entry(8, 5)]);
         view.forget(Index(8), 0);
     };

@@ -1,7 +1,7 @@
 //! A simulated disk: what is durable, and a queue of journal groups that are not. A crash loses groups from the
 //! end of the queue, whole ones only.
 
-use flumen_replication::{Conf, Entry, HardState, Index, Point, ReplicaId, Restored, Term, Write};
+use flumen_replication::{Conf, Entry, HardState, Index, ReplicaId, Restored, SnapshotPoint, Term, Write};
 use std::collections::VecDeque;
 
 /// One atomic journal group.
@@ -14,14 +14,14 @@ pub(crate) enum Group {
     /// The state machine is durable up to here; the configurations up to here stand before it.
     Applied(Index),
     /// The log starts here now.
-    Start(Point),
+    Start(SnapshotPoint),
 }
 
 /// What recovery finds.
 #[derive(Clone, Debug)]
 pub(crate) struct Durable {
     pub(crate) hard_state: HardState,
-    pub(crate) start: Point,
+    pub(crate) start: SnapshotPoint,
     pub(crate) confs: Vec<(Index, Conf)>,
     pub(crate) entries: VecDeque<Entry>,
     pub(crate) applied: Index,

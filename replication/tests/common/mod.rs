@@ -10,8 +10,8 @@ pub(crate) mod replica;
 use bytes::Bytes;
 use disk::Disk;
 use flumen_replication::{
-    Conf, ConfChange, Config, Driver, EntryKind, Index, Leave, Message, Point, Refused, ReplicaId, Restored,
-    Role, Term,
+    Conf, ConfChange, Config, Driver, EntryKind, Index, Leave, Message, Refused, ReplicaId, Restored, Role,
+    SnapshotPoint, Term,
 };
 use notes::{Kind, Notes};
 use oracle::Oracle;
@@ -50,7 +50,7 @@ pub(crate) fn ids(range: impl IntoIterator<Item = u64>) -> Vec<ReplicaId> {
 }
 
 pub(crate) fn bootstrap(voters: impl IntoIterator<Item = u64>) -> Restored {
-    flumen_replication::Driver::bootstrap(Point {
+    flumen_replication::Driver::bootstrap(SnapshotPoint {
         index: BOOTSTRAP.0,
         term: BOOTSTRAP.1,
         conf: Conf::of_voters(ids(voters)),

@@ -2,7 +2,7 @@
 //! panics at the first contradiction.
 
 use bytes::Bytes;
-use flumen_replication::{Conf, Driver, Entry, EntryKind, Index, Point, ReplicaId, Term};
+use flumen_replication::{Conf, Driver, Entry, EntryKind, Index, ReplicaId, SnapshotPoint, Term};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Oracle {
     }
 
     /// A replica got a snapshot: its log begins behind `point`.
-    pub(crate) fn installed(&self, point: &Point) {
+    pub(crate) fn installed(&self, point: &SnapshotPoint) {
         if let Some((entry, _)) = self.committed.get(&point.index) {
             assert_eq!(entry.term, point.term, "a snapshot of another log at {}", point.index);
         }

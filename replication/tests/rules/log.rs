@@ -3,8 +3,8 @@
 use crate::common::{BOOTSTRAP, Ring, bootstrap, config, id, ids};
 use bytes::Bytes;
 use flumen_replication::{
-    Conf, ConfChange, Driver, Entry, EntryKind, HardState, Index, Leave, Point, Ready, ReplicaId, Restored,
-    RestoredError, Role, Term,
+    Conf, ConfChange, Driver, Entry, EntryKind, HardState, Index, Leave, Ready, ReplicaId, Restored,
+    RestoredError, Role, SnapshotPoint, Term,
 };
 
 /// Everything that a driver on its own has to write, made durable at once.
@@ -133,7 +133,7 @@ fn rule_03_a_cut_with_another_configuration_is_a_bug() {
     let last = committed(&mut driver).last().expect("its first entry").index;
     driver.applied(last);
     let point = driver.point_at(last).expect("within the log");
-    driver.compact(Point { conf: Conf::of_voters(ids([1, 2])), ..point });
+    driver.compact(SnapshotPoint { conf: Conf::of_voters(ids([1, 2])), ..point });
 }
 
 // 4. A group is born behind a point; a replica that joins begins with a snapshot.
@@ -141,13 +141,13 @@ fn rule_03_a_cut_with_another_configuration_is_a_bug() {
 #[test]
 #[should_panic(expected = "born behind a point")]
 fn rule_04_a_group_is_never_born_at_zero() {
-    Driver::bootstrap(Point { index: Index(0), term: Term(1), conf: Conf::of_voters(ids([1])) });
+    Driver::bootstrap(SnapshotPoint { index: Index(0), term: Term(1), conf: Conf::of_voters(ids([1])) });
 }
 
 #[test]
 #[should_panic(expected = "born with voters")]
 fn rule_04_a_group_is_never_born_without_voters() {
-    Driver::bootstrap(Point { index: Index(1), term: Term(1), conf: Conf::default() });
+    Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::default() });
 }
 
 #[test]

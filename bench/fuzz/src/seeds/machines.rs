@@ -15,7 +15,7 @@ use flumen_engine::shares::{self, Acknowledge, DeadLetterReason, RecordState, Sh
 use flumen_log::{CorruptRange, RaftGroupState};
 use flumen_model::node::topic::{TopicName, TopicSettings};
 use flumen_model::{NodeId, Offset, PartitionNumber, ProducerId, ShardId, TopicId, UnixMillis};
-use flumen_replication::{Conf, Index, Point, ReplicaId, Term};
+use flumen_replication::{Conf, Index, ReplicaId, SnapshotPoint, Term};
 use uuid::Uuid;
 
 pub(super) fn seeds() -> Vec<Seed> {
@@ -210,7 +210,7 @@ fn checkpoints() -> Vec<Seed> {
         ..voters.clone()
     };
     joint.check().expect("a legal configuration");
-    let start = Point { index: Index(7), term: Term(2), conf: voters.clone() };
+    let start = SnapshotPoint { index: Index(7), term: Term(2), conf: voters.clone() };
     let born = RaftGroupState::initial(topic(), PartitionNumber(1), ReplicaId(17), start);
     let producers = producers();
     let mut used = RaftGroupState { next_offset: Offset(90), machine: producers.clone(), ..born.clone() };

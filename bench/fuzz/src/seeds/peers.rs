@@ -9,7 +9,8 @@ use flumen_model::RaftGroupId;
 use flumen_model::batch::Compression;
 use flumen_peers::fuzz_targets::{frame_of, greeting_of};
 use flumen_replication::{
-    Conf, ConfChange, Config, Driver, EntryKind, Index, Message, Point, ReplicaId, Restored, Role, Term,
+    Conf, ConfChange, Config, Driver, EntryKind, Index, Message, ReplicaId, Restored, Role, SnapshotPoint,
+    Term,
 };
 use std::collections::BTreeMap;
 
@@ -57,7 +58,7 @@ fn raft_message(message: &Message) -> Vec<u8> {
 /// over.
 fn sample_messages() -> BTreeMap<String, Message> {
     let conf = Conf::of_voters([1, 2].map(ReplicaId));
-    let bootstrap = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
+    let bootstrap = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
     let replica = |id, restored| Driver::new(Config::new(ReplicaId(id), 1), restored);
     let mut group = [replica(1, bootstrap.clone()), replica(2, bootstrap), replica(3, Restored::joining())];
     let mut longest_by_kind = BTreeMap::new();

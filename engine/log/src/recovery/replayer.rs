@@ -15,7 +15,7 @@ use crate::ways;
 use bytes::Bytes;
 use flumen_io::IoBackend;
 use flumen_model::{Code, Error, Lsn, Offset, RaftGroupId, Result};
-use flumen_replication::{Entry, EntryKind, Point};
+use flumen_replication::{Entry, EntryKind, SnapshotPoint};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -128,7 +128,7 @@ impl<'a, B: IoBackend, R: Replay> Replayer<'a, B, R> {
         };
         let is_entry = frame.kind.is_entry();
         // Who is alone now may have had company: this was cut off before its checkpoint.
-        let is_overruled = |start: &Point| frame.index > start.index.0 && frame.term < start.term.0;
+        let is_overruled = |start: &SnapshotPoint| frame.index > start.index.0 && frame.term < start.term.0;
         if is_entry
             && raft_group.is_alone
             && lsn < raft_group.base

@@ -9,7 +9,7 @@ use crate::ways;
 use flumen_io::IoBackend;
 use flumen_model::batch::BatchView;
 use flumen_model::{Lsn, Offset, RaftGroupId, Result};
-use flumen_replication::{Entry, EntryKind, HardState, Point, Restored};
+use flumen_replication::{Entry, EntryKind, HardState, Restored, SnapshotPoint};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -54,7 +54,7 @@ impl<B: IoBackend> Replaying<B> {
     }
 
     /// The log begins anew behind a point: nothing that came before it is in the log any more.
-    pub(super) fn restart_after(&mut self, lsn: Lsn, point: &Point) {
+    pub(super) fn restart_after(&mut self, lsn: Lsn, point: &SnapshotPoint) {
         self.pending.clear();
         if lsn > self.base {
             self.log.set_point(point);

@@ -18,7 +18,7 @@ use flumen_io::mem::{MemBackend, MemMachine, MemWorld};
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::node::limits::{JOURNAL_BYTES_MIN, JOURNAL_FILES, Limits};
 use flumen_model::{PartitionNumber, ShardId, TopicId, UnixMillis};
-use flumen_replication::{Conf, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
+use flumen_replication::{Conf, EntryKind, HardState, Index, ReplicaId, SnapshotPoint, Term, Write};
 use std::sync::mpsc;
 
 const RAFT_GROUP: RaftGroupId = RaftGroupId::FIRST_DATA;
@@ -39,8 +39,8 @@ fn spec() -> ShardLogSpec {
 }
 
 /// One of three voters.
-fn one_of_three() -> Point {
-    Point { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
+fn one_of_three() -> SnapshotPoint {
+    SnapshotPoint { conf: Conf::of_voters([REPLICA, ReplicaId(8), ReplicaId(9)]), ..birth() }
 }
 
 /// An engine without machines of its own.
@@ -53,7 +53,7 @@ impl LogEvents for Quiet {
         Some(Bytes::new())
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: 1 << 20, segment_ms: u64::MAX }
@@ -155,7 +155,7 @@ fn a_damaged_group_keeps_what_only_its_journal_has_and_no_journal_file_with_it()
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
+        let start = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         // Ten are applied when the rot is noted, five more are acked, and nothing says that these are committed.
         recovered.log.write(&log, 1, &write(0..10, 11));
@@ -200,15 +200,15 @@ impl LogEvents for Large {
         Some(vec![7; self.0].into())
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         Quiet.roll_limits(raft_group)
     }
 }
 
-fn birth() -> Point {
-    Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) }
+fn birth() -> SnapshotPoint {
+    SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) }
 }
 
 #[test]

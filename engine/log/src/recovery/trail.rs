@@ -1,7 +1,7 @@
 //! The piece of a Raft log that a start has applied again. Its batches are in the segments' memory, and the rest is here: so a
 //! follower that is a little behind gets entries, and no snapshot.
 
-use flumen_replication::{Entry, EntryKind, Index, Point, Term};
+use flumen_replication::{Entry, EntryKind, Index, SnapshotPoint, Term};
 use std::collections::VecDeque;
 
 /// What is kept of entries without records, at most.
@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// Applied entries behind a checkpoint.
 pub(super) struct Trail {
     /// Where they begin.
-    start: Point,
+    start: SnapshotPoint,
     /// The first index of each term behind it.
     terms: Vec<(Index, Term)>,
     /// Those without records, without a gap up to the last.
@@ -19,7 +19,7 @@ pub(super) struct Trail {
 }
 
 impl Trail {
-    pub(super) fn new(start: Point) -> Trail {
+    pub(super) fn new(start: SnapshotPoint) -> Trail {
         Trail { start, terms: Vec::new(), entries: VecDeque::new(), bytes: 0 }
     }
 
@@ -52,7 +52,7 @@ impl Trail {
     }
 
     /// Where the log begins, and its terms from there on.
-    pub(super) fn start(&self) -> (Point, Vec<(Index, Term)>) {
+    pub(super) fn start(&self) -> (SnapshotPoint, Vec<(Index, Term)>) {
         let first = (self.start.index, self.start.term);
         (self.start.clone(), std::iter::once(first).chain(self.terms.iter().copied()).collect())
     }

@@ -6,7 +6,7 @@ use crate::journal::{Durable, Frame};
 use crate::raft_group_log::RaftGroupLog;
 use flumen_io::IoBackend;
 use flumen_model::{RaftGroupId, Result};
-use flumen_replication::{Point, Write};
+use flumen_replication::{SnapshotPoint, Write};
 use std::rc::Rc;
 
 /// What one journal append was for.
@@ -22,7 +22,7 @@ pub(super) enum InFlight {
     },
     Checkpoint {
         raft_group: RaftGroupId,
-        point: Point,
+        point: SnapshotPoint,
     },
     /// What the journal had of the group before is void; its log begins behind this index.
     Reset {

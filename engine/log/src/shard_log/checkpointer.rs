@@ -11,7 +11,7 @@ use flumen_io::local::timeout;
 use flumen_io::{IoBackend, Mono};
 use flumen_model::node::limits::{CHECKPOINT_INLINE_BYTES_MAX, WRITE_GROUP_BYTES_MAX};
 use flumen_model::{RaftGroupId, Result};
-use flumen_replication::Point;
+use flumen_replication::SnapshotPoint;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
@@ -215,7 +215,7 @@ impl<B: IoBackend> ShardLog<B> {
 pub(super) fn part_frame(
     kind: FrameKind,
     raft_group: RaftGroupId,
-    point: &Point,
+    point: &SnapshotPoint,
     sequence: u64,
     part: u32,
     payload: Bytes,

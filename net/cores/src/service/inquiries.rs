@@ -114,7 +114,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn group_image(self: Rc<Self>, request: GroupImage) -> Result<Bytes> {
-        self.shard.image(request.0).await
+        self.shard.snapshot(request.0).await
     }
 
     pub(crate) async fn missing_records(self: Rc<Self>, request: MissingRecords) -> Result<Records> {

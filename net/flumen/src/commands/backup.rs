@@ -101,7 +101,7 @@ impl Remote {
 
 // These block, on a core that has nothing else to do.
 impl Original for Remote {
-    async fn image(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
+    async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self.fetch(raft_group, None, Offset(0))?.piece)
     }
 

@@ -26,7 +26,7 @@ const SPARE: usize = 3;
 struct Cluster(Rc<Nodes>);
 
 impl Original for Cluster {
-    async fn image(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
+    async fn snapshot(&mut self, raft_group: RaftGroupId) -> Result<Bytes> {
         Ok(self
             .0
             .insist(&CopyRequest { group: raft_group, from: None, to: Offset(0), position: 0 })

@@ -2,7 +2,7 @@
 
 use super::*;
 use flumen_io::mem::{Faults, Rate};
-use flumen_replication::{Conf, Config, Driver, Entry, EntryKind, Index, Point, Term};
+use flumen_replication::{Conf, Config, Driver, Entry, EntryKind, Index, SnapshotPoint, Term};
 
 const TICK: Duration = Duration::from_millis(10);
 
@@ -32,7 +32,7 @@ impl Audience for Replica {
 impl Replica {
     fn new(node: u32) -> Replica {
         let conf = Conf::of_voters([1, 2, 3].map(ReplicaId));
-        let birth = Driver::bootstrap(Point { index: Index(1), term: Term(1), conf });
+        let birth = Driver::bootstrap(SnapshotPoint { index: Index(1), term: Term(1), conf });
         let config = Config { rank: node - 1, ..Config::new(ReplicaId(node.into()), 7) };
         Replica {
             driver: RefCell::new(Driver::new(config, birth)),

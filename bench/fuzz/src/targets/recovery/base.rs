@@ -10,7 +10,7 @@ use flumen_log::{LogEvents, RaftGroupLog, RaftGroupState, RollLimits, ShardLog, 
 use flumen_model::batch::{BatchBuilder, Compression, assign};
 use flumen_model::node::limits::Limits;
 use flumen_model::{Offset, PartitionNumber, RaftGroupId, Result, ShardId, TopicId, UnixMillis};
-use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, Point, ReplicaId, Term, Write};
+use flumen_replication::{Conf, Entry, EntryKind, HardState, Index, ReplicaId, SnapshotPoint, Term, Write};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ impl LogEvents for Ears {
         Some(Bytes::new())
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, _: RaftGroupId) -> RollLimits {
         RollLimits { segment_bytes: 128 * 1024, segment_ms: u64::MAX }
@@ -122,7 +122,7 @@ async fn write(backend: &MemBackend, spec: ShardLogSpec) -> BTreeMap<RaftGroupId
 
 fn create_group(log: &Rc<ShardLog<MemBackend>>, raft_group: RaftGroupId) -> Rc<RaftGroupLog<MemBackend>> {
     let topic = TopicId::from_random(u128::from(raft_group.0));
-    let start = Point { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
+    let start = SnapshotPoint { index: Index(1), term: Term(1), conf: Conf::of_voters([REPLICA]) };
     log.create_raft_group(raft_group, topic, PartitionNumber(0), REPLICA, start)
 }
 

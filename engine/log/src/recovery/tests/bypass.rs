@@ -47,7 +47,7 @@ impl LogEvents for Ear {
         Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         Quiet.roll_limits(raft_group)
@@ -68,7 +68,7 @@ struct Rig {
 
 impl Rig {
     /// A new directory, with batches 0 and 1: only the first had to go through the journal.
-    async fn warm(backend: &MemBackend, start: Point) -> Rig {
+    async fn warm(backend: &MemBackend, start: SnapshotPoint) -> Rig {
         formatted(backend).await;
         Superblock::enable_feature(backend, DATA.as_ref(), Feature::JournalBypass).await.expect("space");
         let rig = Rig::of(backend, spec(), Some(start)).await;
@@ -80,7 +80,7 @@ impl Rig {
         Rig::of(backend, spec(), None).await
     }
 
-    async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<Point>) -> Rig {
+    async fn of(backend: &MemBackend, spec: ShardLogSpec, start: Option<SnapshotPoint>) -> Rig {
         let Recovered { log: shard, raft_groups, .. } =
             recover(backend, spec, &mut Quiet).await.expect("it opens");
         let log = match start {

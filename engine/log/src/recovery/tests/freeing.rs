@@ -129,7 +129,7 @@ impl LogEvents for Lonely {
         (raft_group == RAFT_GROUP).then(|| self.0.borrow().clone())
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         Quiet.roll_limits(raft_group)
@@ -186,7 +186,7 @@ impl LogEvents for Flushing {
         Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         self.0.set(self.0.get() + 1);

@@ -87,7 +87,7 @@ impl LogEvents for Ear {
         Quiet.machine_snapshot(raft_group)
     }
 
-    fn checkpointed(&self, _: RaftGroupId, _: Point) {}
+    fn checkpointed(&self, _: RaftGroupId, _: SnapshotPoint) {}
 
     fn roll_limits(&self, raft_group: RaftGroupId) -> RollLimits {
         Quiet.roll_limits(raft_group)
@@ -129,7 +129,7 @@ impl History {
     fn create(&mut self, raft_group: RaftGroupId) {
         self.replicas += 1;
         let model = Model::of_replica(self.replicas);
-        let start = Point { conf: model.conf(), ..birth() };
+        let start = SnapshotPoint { conf: model.conf(), ..birth() };
         self.models.insert(raft_group, model);
         self.begin();
         let number = PartitionNumber(raft_group.0 as u32);
@@ -174,7 +174,7 @@ impl History {
         model.hard_state = HardState { term, vote: ReplicaId(1), commit: index };
         model.begin = (index, Offset(offset));
         model.log.clear();
-        let point = Point { index, term, conf: model.conf() };
+        let point = SnapshotPoint { index, term, conf: model.conf() };
         let write = Write {
             point: Some(point),
             hard_state: Some(model.hard_state),

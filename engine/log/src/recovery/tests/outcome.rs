@@ -401,7 +401,7 @@ fn check_takes_for_committed_what_a_sole_voter_has_and_of_several_only_what_is_k
         run(&world, 1, move |backend| async move {
             formatted(&backend).await;
             let (recovered, writer) = opened(&backend).await;
-            let start = Point { conf: Conf::of_voters(voters), ..birth() };
+            let start = SnapshotPoint { conf: Conf::of_voters(voters), ..birth() };
             let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
             recovered.log.write(&log, 1, &write(0..5, 4));
             let data = Bytes::copy_from_slice(&2_u64.to_le_bytes());

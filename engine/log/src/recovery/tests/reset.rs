@@ -11,7 +11,7 @@ use flumen_model::{Code, Lsn};
 
 /// What a leader of term 3 says when it begins a follower's log behind this index; all before it were records.
 fn snapshot(index: u64) -> (Write, SnapshotState) {
-    let point = Point { index: Index(index), term: Term(3), ..one_of_three() };
+    let point = SnapshotPoint { index: Index(index), term: Term(3), ..one_of_three() };
     let hard_state = HardState { term: Term(3), vote: ReplicaId(8), commit: Index(index) };
     let image = SnapshotState {
         log_start: Offset(4),
@@ -90,8 +90,13 @@ fn a_group_that_comes_back_as_another_replica_has_nothing_of_the_one_before() {
             shard.remove_raft_group(RAFT_GROUP);
             if comes_back {
                 // A replica that joins has nothing at all.
-                let log =
-                    shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), LATER, Point::default());
+                let log = shard.create_raft_group(
+                    RAFT_GROUP,
+                    TOPIC,
+                    PartitionNumber(0),
+                    LATER,
+                    SnapshotPoint::default(),
+                );
                 assert_eq!(log.high_watermark(), Offset(0));
             }
             shard.close();
@@ -121,8 +126,13 @@ fn a_replica_that_joined_with_nothing_comes_back_behind_its_first_snapshot() {
     run(&world, 1, |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let log =
-            recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, Point::default());
+        let log = recovered.log.create_raft_group(
+            RAFT_GROUP,
+            TOPIC,
+            PartitionNumber(0),
+            REPLICA,
+            SnapshotPoint::default(),
+        );
         let (ready, image) = snapshot(40);
         recovered.log.install(&log, 1, &ready, image, &Quiet).await.expect("space");
         recovered.log.close();

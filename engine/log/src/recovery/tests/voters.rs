@@ -24,7 +24,7 @@ fn comes_back(
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let shard = &recovered.log;
-        let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = shard.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         let filler = shard.create_raft_group(OTHER, TOPIC, PartitionNumber(1), REPLICA, birth());
         let mut entries: Vec<Entry> = Vec::new();
@@ -121,7 +121,7 @@ fn what_is_committed_behind_a_change_of_voters_is_there_before_raft_has_run() {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
         let checkpointer = backend.spawn(recovered.log.clone().run_checkpointer(Rc::new(Quiet)));
-        let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         let change = Entry { kind: EntryKind::Conf, data: Bytes::new(), ..entry(3) };
         let behind = Entry { index: Index(6), ..entry(3) };
@@ -150,7 +150,7 @@ fn a_damaged_replica_beside_others_takes_nothing_open_for_committed_and_keeps_no
     run(&world, 1, move |backend| async move {
         formatted(&backend).await;
         let (recovered, writer) = opened(&backend).await;
-        let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
+        let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
         let log = recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
         recovered.log.write(&log, 1, &ready(1, 0..10, 6));
         (0..5).for_each(|offset| recovered.log.apply(&log, &entry(offset)));
@@ -196,7 +196,7 @@ fn damage_that_held_the_entries_of_a_later_leader_is_not_made_good_by_what_follo
             run(&world, 1, move |backend| async move {
                 formatted(&backend).await;
                 let (recovered, writer) = opened(&backend).await;
-                let start = Point { conf: Conf::of_voters(VOTERS), ..birth() };
+                let start = SnapshotPoint { conf: Conf::of_voters(VOTERS), ..birth() };
                 let log =
                     recovered.log.create_raft_group(RAFT_GROUP, TOPIC, PartitionNumber(0), REPLICA, start);
                 // Without the second write the first and the third look like one log.

@@ -141,7 +141,7 @@ fn an_install_over_references_ends_them_and_keeps_what_was_committed() {
         let rig = Rig::warm(&backend, one_of_three()).await;
         rig.produce(1, 2..4).await;
         rig.send(1, (4..8).map(|offset| large(1, offset)).collect());
-        let point = Point { index: Index(41), term: Term(3), ..one_of_three() };
+        let point = SnapshotPoint { index: Index(41), term: Term(3), ..one_of_three() };
         let image = SnapshotState { next_offset: Offset(40), ..SnapshotState::default() };
         let write = Write { point: Some(point), must_sync: true, ..Write::default() };
         rig.shard.install(&rig.log, 99, &write, image, &Quiet).await.expect("space");

@@ -49,7 +49,7 @@ fn a_start_that_cuts_segments_elsewhere_takes_nothing_away_that_a_later_referenc
 }
 
 /// Batches 0 to 7, of which the middle of the one at `offset` has rotted.
-fn rotten(start: Point, offset: u64) -> MemWorld {
+fn rotten(start: SnapshotPoint, offset: u64) -> MemWorld {
     let world = MemWorld::new();
     incarnation(&world, 1, |backend| async move { Rig::warm(&backend, start).await.produce(1, 2..8).await });
     world.corrupt(file_of(0), bytes_of(1, 0..offset).len() as u64 + 15_000, 1).expect("there");

@@ -17,25 +17,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// So long an answer is waited for.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A disk that could not take a point is asked again after this long.
-const WRITE_AGAIN: Duration = Duration::from_secs(1);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a replica is that begins anew.
-enum Install {
+enum SnapshotInstall {
     /// It has asked for a point.
-    Asks,
+    Requested,
     /// The point is on its way into the journal: nothing else of the group is written or applied.
-    Writes,
+    Writing,
     /// It is queued as a part of the Ready of this number. Once that is durable, this is the state machine.
-    Written(u64, Bytes),
+    Queued(u64, Bytes),
 }
 
 /// What the replicas of a shard take from others beside messages.
 #[derive(Default)]
 pub(crate) struct CatchUpState {
     pub(super) sources: RefCell<Option<Rc<dyn Sources>>>,
-    installs: RefCell<BTreeMap<RaftGroupId, Install>>,
+    installs: RefCell<BTreeMap<RaftGroupId, SnapshotInstall>>,
     installed: Cell<u64>,
     /// Groups without all of their records.
     pub(super) incomplete: RefCell<BTreeSet<RaftGroupId>>,
@@ -51,15 +51,18 @@ pub(crate) struct CatchUpState {
 
 impl CatchUpState {
     /// The state machine that a log has begun anew with, and that is not durable yet.
-    pub(super) fn machine_of(&self, raft_group: RaftGroupId) -> Option<Bytes> {
+    pub(super) fn pending_state_machine(&self, raft_group: RaftGroupId) -> Option<Bytes> {
         match self.installs.borrow().get(&raft_group) {
-            Some(Install::Written(_, machine)) => Some(machine.clone()),
+            Some(SnapshotInstall::Queued(_, machine)) => Some(machine.clone()),
             _ => None,
         }
     }
 
     pub(super) fn is_writing(&self, raft_group: RaftGroupId) -> bool {
-        self.installs.borrow().get(&raft_group).is_some_and(|install| !matches!(install, Install::Asks))
+        self.installs
+            .borrow()
+            .get(&raft_group)
+            .is_some_and(|install| !matches!(install, SnapshotInstall::Requested))
     }
 
     pub(super) fn mark_incomplete(&self, raft_group: RaftGroupId) {
@@ -95,7 +98,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// How often a replica here began anew with another one's point since the start.
-    pub fn installs(&self) -> u64 {
+    pub fn snapshots_installed(&self) -> u64 {
         self.copies.installed.get()
     }
 
@@ -104,10 +107,10 @@ impl<B: IoBackend> Shard<B> {
     ///
     /// # Errors
     /// [`Code::NotReady`] of a replica that has none to give, or is not here.
-    pub async fn image(&self, raft_group: RaftGroupId) -> Result<Bytes> {
+    pub async fn snapshot(&self, raft_group: RaftGroupId) -> Result<Bytes> {
         let log = self.with_replica(raft_group, |replica| {
-            let is_sound = replica.driver().borrow().is_some() && !self.copies.is_writing(raft_group);
-            is_sound.then(|| replica.log().clone())
+            let is_available = replica.driver().borrow().is_some() && !self.copies.is_writing(raft_group);
+            is_available.then(|| replica.log().clone())
         });
         let log = log.flatten().ok_or_else(|| {
             Error::new(
@@ -138,22 +141,22 @@ impl<B: IoBackend> Shard<B> {
 
     /// A leader has nothing more in memory of what a replica here lacks, and says so with the point where its log begins. A
     /// newer one is asked for, and takes that one's place.
-    pub(super) fn install(self: &Rc<Self>, raft_group: RaftGroupId, sign: Message) {
-        let place = self.with_replica(raft_group, |replica| replica.place_of(sign.from())).flatten();
+    pub(super) fn install_snapshot(self: &Rc<Self>, raft_group: RaftGroupId, message: Message) {
+        let place = self.with_replica(raft_group, |replica| replica.place_of(message.from())).flatten();
         let sources = self.copies.sources.borrow().clone();
         let (Some(place), Some(sources)) = (place, sources) else { return };
         if self.copies.installs.borrow().contains_key(&raft_group) {
             return;
         }
-        self.copies.installs.borrow_mut().insert(raft_group, Install::Asks);
+        self.copies.installs.borrow_mut().insert(raft_group, SnapshotInstall::Requested);
         let this = self.clone();
         drop(self.backend.spawn(async move {
-            if let Err(error) = this.install_from(place, &*sources, raft_group, sign).await {
+            if let Err(error) = this.install_from(place, &*sources, raft_group, message).await {
                 // The leader says so again.
                 tracing::warn!(group = raft_group.0, %error, "a replica stays behind for now");
             }
             let mut installs = this.copies.installs.borrow_mut();
-            if !matches!(installs.get(&raft_group), Some(Install::Written(..))) {
+            if !matches!(installs.get(&raft_group), Some(SnapshotInstall::Queued(..))) {
                 installs.remove(&raft_group);
             }
         }));
@@ -164,27 +167,27 @@ impl<B: IoBackend> Shard<B> {
         place: (NodeId, ShardId),
         sources: &dyn Sources,
         raft_group: RaftGroupId,
-        sign: Message,
+        message: Message,
     ) -> Result<()> {
-        let image = timeout(&self.backend, ANSWER_WITHIN, sources.image(place, raft_group)).await;
-        let image = image.map_err(|_| Error::new(Code::NotReady, "the leader does not answer"))??;
-        let bytes = image.len();
-        let state = RaftGroupState::decode(image, raft_group)?;
+        let snapshot = timeout(&self.backend, REQUEST_TIMEOUT, sources.snapshot(place, raft_group)).await;
+        let snapshot = snapshot.map_err(|_| Error::new(Code::NotReady, "the leader does not answer"))??;
+        let bytes = snapshot.len();
+        let state = RaftGroupState::decode(snapshot, raft_group)?;
         if !self.admits(bytes.min(WRITE_GROUP_BYTES_MAX)) {
             return Err(Error::new(Code::Busy, "the journal has no room for a new beginning"));
         }
-        let stepped = self.with_replica(raft_group, |replica| self.step_point(replica, sign, &state));
+        let stepped = self.with_replica(raft_group, |replica| self.step_snapshot(replica, message, &state));
         match stepped.transpose()?.flatten() {
-            Some((log, ready)) => self.write_point(&log, ready, state).await,
+            Some((log, ready)) => self.write_snapshot(&log, ready, state).await,
             None => Ok(()),
         }
     }
 
     /// Gives the point to the driver. Nothing comes back when the log reaches there already, or somebody else leads.
-    fn step_point(
+    fn step_snapshot(
         &self,
         replica: &dyn RaftReplica<B>,
-        sign: Message,
+        message: Message,
         state: &RaftGroupState,
     ) -> Result<Option<(Rc<RaftGroupLog<B>>, Ready)>> {
         let log = replica.log();
@@ -199,11 +202,11 @@ impl<B: IoBackend> Shard<B> {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut() else { return Ok(None) };
         self.take_readys(replica, driver);
-        driver.step(sign.with_point(&state.start));
+        driver.step(message.with_point(&state.start));
         while let Some(mut ready) = driver.take_ready() {
             if ready.write.point.is_some() {
                 driver.set_candidacy(Candidacy::Never);
-                self.copies.installs.borrow_mut().insert(log.raft_group(), Install::Writes);
+                self.copies.installs.borrow_mut().insert(log.raft_group(), SnapshotInstall::Writing);
                 self.send(replica, std::mem::take(&mut ready.send));
                 return Ok(Some((log.clone(), ready)));
             }
@@ -212,26 +215,27 @@ impl<B: IoBackend> Shard<B> {
         Ok(None)
     }
 
-    async fn write_point(
+    async fn write_snapshot(
         self: &Rc<Self>,
         log: &Rc<RaftGroupLog<B>>,
         ready: Ready,
         state: RaftGroupState,
     ) -> Result<()> {
         let RaftGroupState { log_start, next_offset, epochs, machine, .. } = state;
-        let (raft_group, image) =
+        let (raft_group, snapshot) =
             (log.raft_group(), SnapshotState { log_start, next_offset, epochs, machine });
-        while let Err(error) = self.log.install(log, ready.number, &ready.write, image.clone(), &**self).await
+        while let Err(error) =
+            self.log.install(log, ready.number, &ready.write, snapshot.clone(), &**self).await
         {
             // The driver waits for this one write, and for nothing else.
             tracing::error!(group = raft_group.0, %error, "a replica cannot begin anew yet");
-            self.backend.sleep(WRITE_AGAIN).await;
+            self.backend.sleep(WRITE_RETRY_INTERVAL).await;
             if self.closing.get() {
                 return Err(error);
             }
         }
         if self.log.raft_group(raft_group).is_some_and(|known| Rc::ptr_eq(&known, log)) {
-            let written = Install::Written(ready.number, image.machine);
+            let written = SnapshotInstall::Queued(ready.number, snapshot.machine);
             self.copies.installs.borrow_mut().insert(raft_group, written);
             self.log.expedite();
         }
@@ -246,13 +250,13 @@ impl<B: IoBackend> Shard<B> {
         }
         let log = replica.log();
         match self.copies.installs.borrow().get(&log.raft_group()) {
-            None | Some(Install::Asks) => return true,
-            Some(Install::Written(own, _)) if number.is_some_and(|number| number >= *own) => {}
+            None | Some(SnapshotInstall::Requested) => return true,
+            Some(SnapshotInstall::Queued(own, _)) if number.is_some_and(|number| number >= *own) => {}
             _ => return false,
         }
         self.copies.installs.borrow_mut().remove(&log.raft_group());
         self.copies.installed.set(self.copies.installed.get() + 1);
-        replica.begin_anew();
+        replica.install_prepared();
         let (raft_group, next) = (log.raft_group().0, log.high_watermark().0);
         tracing::info!(group = raft_group, next, "a replica that was away has begun anew");
         self.log_start_moved(log, log.log_start());
