@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// An election is over within this time. A node that knows no leader for longer cannot reach it, or there is no majority.
-const ELECTION_MOST: Duration = Duration::from_secs(2);
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Who says so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Witness {
+pub enum UpdateSource {
     /// A shard of this node.
     Shard(ShardId),
     /// Another node.
@@ -24,7 +24,7 @@ pub enum Witness {
 }
 
 /// What each has said last of one group.
-type Said = SmallVec<[(Witness, Leadership); 1]>;
+type Reports = SmallVec<[(UpdateSource, Leadership); 1]>;
 
 /// A Raft group for which this node knows no leader.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ struct Leaderless {
 /// The leaders of all groups that this node has heard of.
 #[derive(Default)]
 pub struct Leaders {
-    known: RefCell<RaftGroupTable<Said>>,
+    known: RefCell<RaftGroupTable<Reports>>,
     /// The partitions that this node leads, with their epochs; and how often that has changed.
     own: RefCell<BTreeMap<(RaftGroupId, ShardId), u32>>,
     own_changes: Cell<u64>,
@@ -59,7 +59,7 @@ impl Leaders {
     /// Whether this node has known no leader of a Raft group for longer than an election takes. Other nodes may know one.
     pub fn is_unreachable(&self, raft_group: RaftGroupId) -> bool {
         let leaderless = self.leaderless.borrow().get(&raft_group).copied();
-        leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_MOST)
+        leaderless.zip(self.clock.get()).is_some_and(|(one, now)| now().since(one.since) > ELECTION_TIME_MAX)
     }
 
     /// The node that last led a Raft group that has no known leader now.
@@ -102,18 +102,18 @@ impl Leaders {
     }
 
     /// Takes a witness's word in the place of his last one; `me` is this node.
-    pub(crate) fn learn(&self, me: NodeId, witness: Witness, news: &[Leadership]) {
+    pub(crate) fn update(&self, me: NodeId, source: UpdateSource, updates: &[Leadership]) {
         let mut known = self.known.borrow_mut();
-        for one in news {
-            let said = known.entry(one.raft_group).or_default();
-            let before = newest(said);
-            said.retain(|(other, _)| *other != witness);
-            said.extend((one.epoch > 0).then_some((witness, *one)));
-            self.note_change(one.raft_group, before, newest(said));
-            if said.is_empty() {
+        for one in updates {
+            let reports = known.entry(one.raft_group).or_default();
+            let before = newest(reports);
+            reports.retain(|(other, _)| *other != source);
+            reports.extend((one.epoch > 0).then_some((source, *one)));
+            self.note_change(one.raft_group, before, newest(reports));
+            if reports.is_empty() {
                 known.remove(&one.raft_group);
             }
-            if let (Witness::Shard(shard), false) = (witness, one.raft_group.is_state()) {
+            if let (UpdateSource::Shard(shard), false) = (source, one.raft_group.is_state()) {
                 self.note_own(
                     (one.raft_group, shard),
                     (one.leader == Some((me, shard))).then_some(one.epoch),
@@ -156,6 +156,9 @@ impl Leaders {
     }
 }
 
-fn newest(said: &Said) -> Option<Leadership> {
-    said.iter().map(|(_, said)| *said).max_by_key(|said| (said.epoch, said.leader.is_some()))
+fn newest(reports: &Reports) -> Option<Leadership> {
+    reports
+        .iter()
+        .map(|(_, reports)| *reports)
+        .max_by_key(|reports| (reports.epoch, reports.leader.is_some()))
 }

@@ -9,9 +9,9 @@ mod codec;
 mod fetching;
 #[doc(hidden)]
 pub mod fuzz_targets;
-mod hearsay;
 mod isr;
 mod leaders;
+mod leadership_updates;
 mod nodes;
 mod queue;
 mod reassignment;
@@ -25,7 +25,7 @@ mod share;
 pub use channels::{ChannelEnds, CoreChannels, create_channels};
 pub use fetching::{FetchBounds, Ticket, only};
 pub use isr::{OutOfSync, OutOfSyncReport};
-pub use leaders::{Leaders, Witness};
+pub use leaders::{Leaders, UpdateSource};
 pub use queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueue, QueueStatus};
 pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 pub use request::{

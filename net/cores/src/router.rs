@@ -6,7 +6,7 @@ mod validation;
 
 use crate::fetching::{Shared, Ticket};
 use crate::isr::{IsrReports, Replicas};
-use crate::leaders::{Leaders, Witness};
+use crate::leaders::{Leaders, UpdateSource};
 use crate::nodes::Nodes;
 use crate::reassignment_manager::ReassignmentManager;
 use crate::request::{AnyRequest, AnyResponse, Request};
@@ -54,7 +54,7 @@ pub enum Message {
         bytes: i64,
     },
     /// Who leads some groups now.
-    Led(Witness, Vec<Leadership>),
+    Leaderships(UpdateSource, Vec<Leadership>),
     /// All replicas of the cluster that are outside their partition's ISR.
     OutOfSync(Replicas),
 }
@@ -139,29 +139,29 @@ impl<B: IoBackend> Router<B> {
         drop(self.backend.spawn(service.clone().run_dead_letter_writer()));
         if shard.id() == CONTROLLER && !self.is_alone() {
             drop(self.backend.spawn(ReassignmentManager::new(self.clone(), service.clone()).run()));
-            drop(self.backend.spawn(self.clone().listen_to_nodes(shard.clone())));
+            drop(self.backend.spawn(self.clone().track_leaderships(shard.clone())));
             drop(self.backend.spawn(self.clone().track_isr(shard.clone())));
         }
         self.services.borrow_mut().insert(shard.id(), service);
-        drop(self.backend.spawn(self.clone().spread_leaders(shard)));
+        drop(self.backend.spawn(self.clone().publish_shard_leaderships(shard)));
     }
 
     /// Tells every core who leads the groups of a shard here, until it ends.
-    async fn spread_leaders(self: Rc<Self>, shard: Rc<Shard<B>>) {
+    async fn publish_shard_leaderships(self: Rc<Self>, shard: Rc<Shard<B>>) {
         loop {
-            let news = shard.next_leadership_updates().await;
-            if news.is_empty() {
+            let updates = shard.next_leadership_updates().await;
+            if updates.is_empty() {
                 return;
             }
-            self.tell_all(Witness::Shard(shard.id()), &news);
+            self.broadcast_leaderships(UpdateSource::Shard(shard.id()), &updates);
         }
     }
 
-    pub(crate) fn tell_all(&self, witness: Witness, news: &[Leadership]) {
+    pub(crate) fn broadcast_leaderships(&self, source: UpdateSource, updates: &[Leadership]) {
         for core in (0..self.cores).filter(|core| *core != self.core) {
-            let _ = (self.send)(core, Message::Led(witness, news.to_vec()));
+            let _ = (self.send)(core, Message::Leaderships(source, updates.to_vec()));
         }
-        self.leaders.learn(self.node(), witness, news);
+        self.leaders.update(self.node(), source, updates);
     }
 
     pub(crate) fn publish_out_of_sync(&self, replicas: Replicas) {
@@ -272,7 +272,7 @@ impl<B: IoBackend> Router<B> {
                 }
             }
             Message::Found { ticket, bytes } => self.add_found(ticket, bytes),
-            Message::Led(witness, news) => self.leaders.learn(self.node(), witness, &news),
+            Message::Leaderships(source, updates) => self.leaders.update(self.node(), source, &updates),
             Message::OutOfSync(replicas) => self.leaders.set_out_of_sync(replicas),
         }
     }

@@ -46,8 +46,8 @@ impl Elsewhere {
 fn lead(node: &Node, leader: Option<(NodeId, ShardId)>) {
     node.router.receive(
         0,
-        Message::Led(
-            flumen_cores::Witness::Shard(ShardId(0)),
+        Message::Leaderships(
+            flumen_cores::UpdateSource::Shard(ShardId(0)),
             vec![Leadership { raft_group: RaftGroupId::METADATA, leader, epoch: 9 }],
         ),
     );

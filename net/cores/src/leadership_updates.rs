@@ -1,7 +1,7 @@
 //! A node has no replica of most partitions of a large cluster, and must still tell clients who leads them. So it asks each other
 //! node what that one leads, and is answered when it changes.
 
-use crate::leaders::Witness;
+use crate::leaders::UpdateSource;
 use crate::reassignment::{Leaderships, LedThere};
 use crate::router::{CONTROLLER, Router};
 use crate::service::ShardService;
@@ -14,31 +14,31 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often it is looked whether there are more nodes, and one that has not answered is asked again.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// What else changes in this time comes together.
-const GATHER: Duration = Duration::from_millis(20);
+const COALESCE_DELAY: Duration = Duration::from_millis(20);
 /// A question is answered after so long, change or not.
-const WAIT_MOST: Duration = Duration::from_secs(20);
+const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<B: IoBackend> Router<B> {
     /// Does what the head of this file says, until the node ends. Without moves, nodes may be too old for the question.
-    pub(crate) async fn listen_to_nodes(self: Rc<Self>, shard: Rc<Shard<B>>) {
+    pub(crate) async fn track_leaderships(self: Rc<Self>, shard: Rc<Shard<B>>) {
         let mut known = BTreeSet::from([shard.node()]);
         while !self.is_closed() {
             let view = shard.view();
             for node in view.nodes().iter().filter(|node| view.has_reassignments() && known.insert(node.id)) {
-                drop(self.backend().spawn(self.clone().listen_to(node.id, shard.clone())));
+                drop(self.backend().spawn(self.clone().poll_leaderships(node.id, shard.clone())));
             }
-            self.backend().sleep(LOOK_EVERY).await;
+            self.backend().sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn listen_to(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
+    async fn poll_leaderships(self: Rc<Self>, node: NodeId, shard: Rc<Shard<B>>) {
         let (mut version, mut known) = (0, BTreeSet::new());
         while !self.is_closed() && (version > 0 || shard.view().node(node).is_some()) {
             // Who does not answer is not known to lead anything.
-            let said = self.call_node(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
-            let now = BTreeSet::from_iter(said.partitions);
+            let response = self.call_node(node, CONTROLLER, Leaderships(version)).await.unwrap_or_default();
+            let now = BTreeSet::from_iter(response.partitions);
             let gone = known.difference(&now).map(|&(raft_group, ..)| Leadership {
                 raft_group,
                 leader: None,
@@ -49,12 +49,12 @@ impl<B: IoBackend> Router<B> {
                 leader: Some((node, shard)),
                 epoch,
             });
-            let news: Vec<_> = gone.chain(new).collect();
-            if !news.is_empty() {
-                self.tell_all(Witness::Node(node), &news);
+            let updates: Vec<_> = gone.chain(new).collect();
+            if !updates.is_empty() {
+                self.broadcast_leaderships(UpdateSource::Node(node), &updates);
             }
-            (version, known) = (said.version, now);
-            self.backend().sleep(if version == 0 { LOOK_EVERY } else { GATHER }).await;
+            (version, known) = (response.version, now);
+            self.backend().sleep(if version == 0 { RETRY_INTERVAL } else { COALESCE_DELAY }).await;
         }
     }
 }
@@ -68,7 +68,7 @@ impl<B: IoBackend> ShardService<B> {
                 leaders.changed().await;
             }
         };
-        let _ = timeout(router.backend(), WAIT_MOST, change).await;
+        let _ = timeout(router.backend(), POLL_TIMEOUT, change).await;
         Ok(LedThere { version: leaders.own_version(), partitions: leaders.own() })
     }
 }
