@@ -2,6 +2,7 @@
 //! follows the metadata and serves the connections that want them. Shards are not CPUs: fewer cores than shards
 //! each take several.
 
+use crate::core_message::{Channels, CoreMessage};
 use crate::directory::{open_taken, take};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, carry_wishes};
@@ -10,7 +11,6 @@ use crate::queues::run_queues;
 use crate::report::report_if_wanted;
 use crate::retention::RetentionTask;
 use crate::stalls::Stalls;
-use crate::word::{Channels, Word};
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_cores::{ChannelEnds, HandOver, Router, create_channels};
 use flumen_engine::Shard;
@@ -82,7 +82,7 @@ pub fn mains<M: Machine>(
     mains.collect()
 }
 
-async fn run_core<B: IoBackend>(backend: B, common: Common, ends: ChannelEnds<B, Word<B::Parts>>) {
+async fn run_core<B: IoBackend>(backend: B, common: Common, ends: ChannelEnds<B, CoreMessage<B::Parts>>) {
     let (router, channels) = ends.connect(&backend);
     // Not the host's number: other nodes may run on the same machine.
     match router.core() {
@@ -100,7 +100,7 @@ async fn first_core<B: IoBackend>(
 ) {
     if let Err(error) = serve(backend, common, router, channels).await {
         common.observer.failed(error);
-        channels.broadcast(|| Word::Stop);
+        channels.broadcast(|| CoreMessage::Stop);
     }
 }
 
@@ -118,7 +118,7 @@ async fn serve<B: IoBackend>(
     let membership = Membership::take(backend, common, found.superblock, channels).await?;
     let superblock = membership.superblock().clone();
     observer.recovering(0, superblock.shards.into());
-    channels.broadcast(|| Word::Open(Box::new(superblock.clone())));
+    channels.broadcast(|| CoreMessage::Open(Box::new(superblock.clone())));
     let stalls =
         Rc::new(Stalls::open(backend, common, &superblock, router, channels, membership.peers()).await?);
     let control = stalls.control().clone();
@@ -135,7 +135,7 @@ async fn serve<B: IoBackend>(
 
     let listener = Rc::new(ports::listen(backend, common.config.native).await?);
     let (way, to) = (router.clone(), channels.clone());
-    let send = move |shard, handoff| to.send(way.core_of(shard), Word::Serve(shard, handoff));
+    let send = move |shard, handoff| to.send(way.core_of(shard), CoreMessage::Serve(shard, handoff));
     let acceptor = Acceptor::new(control.clone(), superblock.shards, common.open.clone(), send);
     let handle = common.handle.clone();
     drop(backend.spawn(acceptor.clone().run(listener.clone(), move || handle.is_stopped())));
@@ -167,7 +167,7 @@ async fn serve<B: IoBackend>(
     membership.close();
     listener.close();
     listeners.iter().for_each(KafkaListeners::close);
-    channels.broadcast(|| Word::Stop);
+    channels.broadcast(|| CoreMessage::Stop);
     stalls.close().await;
     channels.wait_for_others_to_close().await;
     drop(found.lock);
@@ -176,8 +176,8 @@ async fn serve<B: IoBackend>(
 
 /// Takes in what is said to the first core.
 async fn listen<B: IoBackend>(stalls: Rc<Stalls<B>>, channels: Channels<B>) {
-    while let Some(word) = channels.receive().await {
-        stalls.take(word);
+    while let Some(message) = channels.receive().await {
+        stalls.take(message);
     }
 }
 
@@ -195,7 +195,7 @@ fn inboxes<B: IoBackend>(
             let news = queue.clone();
             drop(backend.spawn(async move {
                 while let Some(follow) = news.pop().await {
-                    channels.send(core, Word::Follow(id, follow));
+                    channels.send(core, CoreMessage::Follow(id, follow));
                 }
             }));
             queue
@@ -238,10 +238,10 @@ async fn other_core<B: IoBackend>(
         shards.clone(),
     )));
     let mut stalls: Option<Stalls<B>> = None;
-    while let Some(word) = channels.receive().await {
-        match (word, &stalls) {
-            (Word::Stop, _) => break,
-            (Word::Open(superblock), _) => {
+    while let Some(message) = channels.receive().await {
+        match (message, &stalls) {
+            (CoreMessage::Stop, _) => break,
+            (CoreMessage::Open(superblock), _) => {
                 let cluster = common.config.cluster.as_ref();
                 let peers = cluster.map(|cluster| Rc::new(PeerSide::new(cluster, &superblock)));
                 match Stalls::open(backend, common, &superblock, router, channels, peers).await {
@@ -252,7 +252,7 @@ async fn other_core<B: IoBackend>(
                     Err(error) => common.observer.failed(error),
                 }
             }
-            (word, Some(stalls)) => stalls.take(word),
+            (message, Some(stalls)) => stalls.take(message),
             _ => {}
         }
     }

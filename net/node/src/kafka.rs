@@ -3,8 +3,8 @@
 
 use crate::assembly::Common;
 use crate::cluster::cluster_id;
+use crate::core_message::{Channels, CoreMessage};
 use crate::ports;
-use crate::word::{Channels, Word};
 use flumen_cores::Router;
 use flumen_engine::Shard;
 use flumen_io::local::LocalQueue;
@@ -33,7 +33,7 @@ impl<B: IoBackend> KafkaFrontend<B> {
         channels: &Channels<B>,
     ) -> KafkaFrontend<B> {
         let (backend, channels) = (shard.backend(), channels.clone());
-        let migrate = move |core, arrival| channels.send(core, Word::ServeKafka(arrival));
+        let migrate = move |core, arrival| channels.send(core, CoreMessage::ServeKafka(arrival));
         let server = Server::new(router.clone(), shard.clone(), migrate);
         let incoming = LocalQueue::bounded(ARRIVALS_MAX);
         drop(backend.spawn(server.clone().run(incoming.clone())));
@@ -119,7 +119,7 @@ impl<B: IoBackend> KafkaListeners<B> {
         for BoundListener { listener, setup, core } in &self.listeners {
             let (channels, core) = (channels.clone(), *core);
             let send = move |count: usize, arrival| {
-                channels.send(core.unwrap_or(count % cores), Word::ServeKafka(arrival));
+                channels.send(core.unwrap_or(count % cores), CoreMessage::ServeKafka(arrival));
             };
             let (shard, listener, setup) = (shard.clone(), listener.clone(), setup.clone());
             let backend = shard.backend().clone();

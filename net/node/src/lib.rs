@@ -8,6 +8,7 @@ mod assembly;
 pub mod backup;
 pub mod check;
 mod cluster;
+mod core_message;
 mod directory;
 mod join;
 mod kafka;
@@ -22,7 +23,6 @@ mod retention;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 mod stalls;
-mod word;
 
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};

@@ -4,10 +4,10 @@
 use crate::Listening;
 use crate::assembly::Common;
 use crate::cluster::{self, ClusterConfig, identity, reached};
+use crate::core_message::Channels;
 use crate::join::{Inquirer, InquiryHandler};
 use crate::peers::{PeerSide, keep_members, open_peer_listener};
 use crate::replace::give_numbers;
-use crate::word::Channels;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::{

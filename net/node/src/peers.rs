@@ -4,8 +4,8 @@
 use crate::addresses::Discovered;
 use crate::assembly::Common;
 use crate::cluster::{ClusterConfig, identity};
+use crate::core_message::{Channels, CoreMessage};
 use crate::join::{Listed, Roll};
-use crate::word::{Channels, Word};
 use bytes::Bytes;
 use flumen_cores::{GroupImage, MissingRecords, Request, Router};
 use flumen_engine::metadata::{Address, MetadataView};
@@ -262,7 +262,7 @@ pub(crate) async fn open_peer_listener<B: IoBackend>(
 ) -> Result<Rc<PeerListener<B>>> {
     let (cores, to) = (common.cores, channels.clone());
     let send = move |handoff: Handoff<B::Parts>| {
-        to.send(usize::from(handoff.shard.0) % cores, Word::ServePeer(handoff));
+        to.send(usize::from(handoff.shard.0) % cores, CoreMessage::ServePeer(handoff));
     };
     let listener = PeerListener::open(backend.clone(), roster.clone(), cluster.listen, send).await?;
     drop(backend.spawn(listener.clone().run()));
@@ -285,7 +285,8 @@ pub(crate) async fn keep_members<B: IoBackend>(
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());
         if now != told {
-            (0..common.cores).for_each(|core| channels.send(core, Word::Members(now.0.clone(), now.1)));
+            (0..common.cores)
+                .for_each(|core| channels.send(core, CoreMessage::Members(now.0.clone(), now.1)));
             told = now;
         }
         backend.sleep(LOOK_EVERY).await;

@@ -4,7 +4,7 @@
 mod file;
 
 use crate::assembly::Common;
-use crate::word::{Channels, Word};
+use crate::core_message::{Channels, CoreMessage};
 use flumen_cores::{CONTROLLER, Router};
 use flumen_engine::Shard;
 use flumen_engine::metadata::NodeState;
@@ -94,7 +94,7 @@ impl<B: IoBackend> RetentionTask<B> {
             coordinator.update(&members, next, backend.now(), UnixMillis(backend.wall_ms()))
         });
         for core in 0..self.common.cores {
-            self.channels.send(core, Word::Retention(Box::new(policy.clone())));
+            self.channels.send(core, CoreMessage::Retention(Box::new(policy.clone())));
         }
         self.log_differences();
         self.store().await;

@@ -2,10 +2,10 @@
 
 use crate::assembly::Common;
 use crate::cluster::cluster_id;
+use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
 use crate::kafka::KafkaFrontend;
 use crate::peers::PeerSide;
-use crate::word::{Channels, Word};
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::control::Follow;
 use flumen_engine::{Shard, ShardConfig};
@@ -98,32 +98,32 @@ impl<B: IoBackend> Stalls<B> {
 
     /// Takes in what is said to this core while it serves. With a full queue it stands still, which the watchdog sees: then a
     /// connection is dropped.
-    pub(crate) fn take(&self, word: Word<B::Parts>) {
-        match word {
-            Word::Follow(shard, follow) => drop(self.stalls[&shard].inbox.try_push(follow)),
-            Word::Retention(policy) => {
+    pub(crate) fn take(&self, message: CoreMessage<B::Parts>) {
+        match message {
+            CoreMessage::Follow(shard, follow) => drop(self.stalls[&shard].inbox.try_push(follow)),
+            CoreMessage::Retention(policy) => {
                 self.stalls.values().for_each(|stall| stall.shard.set_retention_policy((*policy).clone()));
             }
-            Word::Serve(shard, handoff) => {
+            CoreMessage::Serve(shard, handoff) => {
                 if self.stalls[&shard].incoming.try_push(handoff).is_err() {
                     self.open.fetch_sub(1, Ordering::Relaxed);
                 }
             }
-            Word::ServeKafka(arrival) => {
+            CoreMessage::ServeKafka(arrival) => {
                 if let Some(kafka) = &self.kafka {
                     kafka.serve(arrival);
                 }
             }
-            Word::Members(members, finalized) => {
+            CoreMessage::Members(members, finalized) => {
                 self.peers.iter().for_each(|peers| peers.learn(&members, finalized));
             }
-            Word::ServePeer(handoff) => {
+            CoreMessage::ServePeer(handoff) => {
                 if let Some(peers) = &self.peers {
                     peers.serve(handoff);
                 }
             }
-            Word::Report(report) => self.control().take_report(report),
-            Word::Open(_) | Word::Stop => {}
+            CoreMessage::Report(report) => self.control().take_report(report),
+            CoreMessage::Open(_) | CoreMessage::Stop => {}
         }
     }
 
@@ -195,7 +195,7 @@ async fn open_stall<B: IoBackend>(
     drop(backend.spawn(server.clone().run(incoming.clone())));
     drop(backend.spawn(server.clone().run_sweeper()));
     let channels = channels.clone();
-    let report = move |report| channels.send(0, Word::Report(report));
+    let report = move |report| channels.send(0, CoreMessage::Report(report));
     drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
     Ok(Stall { shard, server, incoming, inbox })
 }

@@ -12,10 +12,10 @@ use flumen_peers::Member;
 use std::rc::Rc;
 
 /// One core's lines to all others.
-pub(crate) type Channels<B> = Rc<flumen_cores::CoreChannels<Word<<B as IoBackend>::Parts>>>;
+pub(crate) type Channels<B> = Rc<flumen_cores::CoreChannels<CoreMessage<<B as IoBackend>::Parts>>>;
 
 /// A word to one core.
-pub(crate) enum Word<P> {
+pub(crate) enum CoreMessage<P> {
     /// Open your shards of this directory.
     Open(Box<Superblock>),
     /// News of the metadata for one of your shards.
