@@ -236,7 +236,7 @@ impl<B: IoBackend> Shard<B> {
         }
         if leads && candidacy != Candidacy::Willing && timed.offers_at <= now_ticks {
             timed.offers_at = now_ticks + OFFER_EVERY_TICKS;
-            self.offer(replica, false);
+            self.transfer_leadership(replica, false);
         }
         self.refresh_role(replica, false);
         true

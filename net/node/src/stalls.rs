@@ -60,7 +60,7 @@ impl<B: IoBackend> Stalls<B> {
             let stall = open_stall(backend, common, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
                 peers.connect(backend, &opened.router, &stall.shard);
-                drop(backend.spawn(stall.shard.clone().run_preferred()));
+                drop(backend.spawn(stall.shard.clone().run_preferred_leader_election()));
                 let router = opened.router.clone();
                 drop(
                     backend.spawn(

@@ -26,7 +26,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn elect(self: Rc<Self>, request: Elect) -> Result<Vec<Result<()>>> {
-        Ok(self.shard.elect(&request.0).await)
+        Ok(self.shard.elect_preferred_leaders(&request.0).await)
     }
 
     pub(crate) async fn force_reconfigure(self: Rc<Self>, request: ForceReconfigure) -> Result<()> {

@@ -122,7 +122,7 @@ impl<B: IoBackend> ShardService<B> {
     }
 
     pub(crate) async fn hand_over(self: Rc<Self>, _: HandOver) -> Result<()> {
-        self.shard.hand_over().await;
+        self.shard.transfer_all_leaderships().await;
         Ok(())
     }
 

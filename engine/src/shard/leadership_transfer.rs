@@ -11,29 +11,30 @@ use flumen_replication::ReplicaId;
 use std::time::Duration;
 
 /// Followers that are not there after this long are not waited for.
-const LONGEST: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A follower that was not up to date is asked again.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<B: IoBackend> Shard<B> {
     /// Has other nodes lead the groups that this shard leads, as far as they can. Returns when that is so, or took too long.
-    pub async fn hand_over(&self) {
+    pub async fn transfer_all_leaderships(&self) {
         let mut raft_groups: Vec<RaftGroupId> =
             self.partitions().iter().map(|partition| partition.raft_group()).collect();
         raft_groups.extend(self.internal_raft_groups());
         let leaving = async {
             loop {
                 raft_groups.retain(|raft_group| {
-                    self.with_replica(*raft_group, |replica| self.offer(replica, true)) == Some(true)
+                    self.with_replica(*raft_group, |replica| self.transfer_leadership(replica, true))
+                        == Some(true)
                 });
                 if raft_groups.is_empty() || self.closing.get() {
                     return;
                 }
                 self.flush();
-                self.backend.sleep(AGAIN).await;
+                self.backend.sleep(RETRY_INTERVAL).await;
             }
         };
-        let _ = timeout(&self.backend, LONGEST, leaving).await;
+        let _ = timeout(&self.backend, TRANSFER_TIMEOUT, leaving).await;
     }
 
     /// Stored records are damaged here, and others have them. One of these leads from now on; this replica follows, and neither leads
@@ -45,13 +46,13 @@ impl<B: IoBackend> Shard<B> {
         partition.log.segments().expect("records lie in segments").mark_for_rewrite(found);
         self.copies.mark_incomplete(raft_group);
         self.wake(partition);
-        self.offer(partition, false);
+        self.transfer_leadership(partition, false);
         self.flush();
     }
 
     /// Asks the follower that is most up to date to lead; false when this replica does not lead, or nobody else can. Until one that
     /// lags has caught up the group takes nothing: that is for those in a hurry.
-    pub(super) fn offer(&self, replica: &dyn RaftReplica<B>, is_urgent: bool) -> bool {
+    pub(super) fn transfer_leadership(&self, replica: &dyn RaftReplica<B>, is_urgent: bool) -> bool {
         let mut driver = replica.driver().borrow_mut();
         let Some(driver) = driver.as_mut().filter(|driver| driver.is_leader()) else { return false };
         let has_all = |id| driver.matched(id) >= Some(driver.commit());

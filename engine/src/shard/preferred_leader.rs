@@ -11,27 +11,27 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often it is looked whether a leader could go back. It does when that was so twice in a row.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A hand-over that somebody waits for is asked for so often, and so many times.
-const ASK_EVERY: Duration = Duration::from_millis(50);
-const ASKS: usize = 40;
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const ATTEMPTS_MAX: usize = 40;
 /// So many go at once: each costs its clients a moment.
-const AT_ONCE: usize = 32;
+const TRANSFERS_MAX: usize = 32;
 
 impl<B: IoBackend> Shard<B> {
     /// Hands partitions over to the replicas that shall lead them, until the shard ends. For nodes of a cluster.
-    pub async fn run_preferred(self: Rc<Self>) {
+    pub async fn run_preferred_leader_election(self: Rc<Self>) {
         let mut ready = BTreeSet::new();
         while !self.closing.get() {
-            self.backend.sleep(LOOK_EVERY).await;
+            self.backend.sleep(CHECK_INTERVAL).await;
             let now: BTreeSet<RaftGroupId> = self
                 .partitions()
                 .iter()
-                .filter(|one| self.could_go(one))
+                .filter(|one| self.can_transfer_to_preferred(one))
                 .map(|one| one.raft_group())
                 .collect();
-            let leaving: Vec<RaftGroupId> = now.intersection(&ready).take(AT_ONCE).copied().collect();
-            leaving.iter().for_each(|raft_group| self.send_home(*raft_group));
+            let leaving: Vec<RaftGroupId> = now.intersection(&ready).take(TRANSFERS_MAX).copied().collect();
+            leaving.iter().for_each(|raft_group| self.transfer_to_preferred(*raft_group));
             self.transfer_internal_leaderships();
             self.flush();
             ready = now;
@@ -39,19 +39,21 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Hands partitions over to the replicas that shall lead them now, and says of each whether that one leads.
-    pub async fn elect(&self, raft_groups: &[RaftGroupId]) -> Vec<Result<()>> {
-        for _ in 0..ASKS {
+    pub async fn elect_preferred_leaders(&self, raft_groups: &[RaftGroupId]) -> Vec<Result<()>> {
+        for _ in 0..ATTEMPTS_MAX {
             let open: Vec<_> = raft_groups
                 .iter()
-                .filter(|raft_group| !self.is_at_home(**raft_group))
+                .filter(|raft_group| !self.has_preferred_leader(**raft_group))
                 .filter_map(|raft_group| self.partition(*raft_group).ok())
                 .collect();
             if open.is_empty() {
                 break;
             }
-            open.iter().filter(|one| self.could_go(one)).for_each(|one| self.send_home(one.raft_group()));
+            open.iter()
+                .filter(|one| self.can_transfer_to_preferred(one))
+                .for_each(|one| self.transfer_to_preferred(one.raft_group()));
             self.flush();
-            self.backend.sleep(ASK_EVERY).await;
+            self.backend.sleep(RETRY_INTERVAL).await;
         }
         let refused = || {
             Error::new(
@@ -61,11 +63,11 @@ impl<B: IoBackend> Shard<B> {
         };
         raft_groups
             .iter()
-            .map(|raft_group| self.is_at_home(*raft_group).then_some(()).ok_or_else(refused))
+            .map(|raft_group| self.has_preferred_leader(*raft_group).then_some(()).ok_or_else(refused))
             .collect()
     }
 
-    fn is_at_home(&self, raft_group: RaftGroupId) -> bool {
+    fn has_preferred_leader(&self, raft_group: RaftGroupId) -> bool {
         self.view
             .borrow()
             .partition(raft_group)
@@ -89,7 +91,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     /// Whether the partition is led here, and the replica that shall lead it is there and has everything.
-    fn could_go(&self, partition: &Partition<B>) -> bool {
+    fn can_transfer_to_preferred(&self, partition: &Partition<B>) -> bool {
         let view = self.view.borrow();
         let Some((_, placed)) = view.partition(partition.raft_group()) else { return false };
         let first = &placed.replicas[0];
@@ -100,7 +102,7 @@ impl<B: IoBackend> Shard<B> {
             && driver.matched(first.id).is_some_and(|matched| matched >= driver.commit())
     }
 
-    fn send_home(&self, raft_group: RaftGroupId) {
+    fn transfer_to_preferred(&self, raft_group: RaftGroupId) {
         let first = self.view.borrow().partition(raft_group).map(|(_, placed)| placed.replicas[0].id);
         if let (Some(first), Ok(partition)) = (first, self.partition(raft_group)) {
             if let Some(driver) = partition.driver.borrow_mut().as_mut() {
