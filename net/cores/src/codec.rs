@@ -139,7 +139,7 @@ kinds! {
     7 LeaderEpochs;
     8 DiskBytes;
     9 Producers;
-    10 HandOver;
+    10 TransferLeadership;
     11 Describe;
     12 GroupImage;
     13 MissingRecords;

@@ -20,7 +20,7 @@ pub fn samples(seed: u64) -> Vec<(AnyRequest, AnyResponse)> {
         };
     }
     pairs! {
-        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers HandOver Describe
+        Append Fetch CompleteFetch OffsetsByTime EpochEnds DeleteRecords LeaderEpochs DiskBytes Producers TransferLeadership Describe
         GroupImage MissingRecords Acquire Acknowledge LeaveQueue CountQueues
         CreateTopic GrowTopic AlterTopic DeleteTopic NewProducer ChangeMetadata MetadataVersion Groups
         AcquireShared AcknowledgeShared CountShared ResetShared Survey Elect ForceReconfigure Leaderships EpochsAt ExchangeDefaults Order Reassign NoteReader

@@ -31,8 +31,8 @@ pub use reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign}
 pub use request::{
     AlterTopic, AnyRequest, AnyResponse, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic,
     DeleteRecords, DeleteTopic, Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart,
-    FetchedPart, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
-    OffsetsByTime, Producers, Request,
+    FetchedPart, GroupImage, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, Producers, Request, TransferLeadership,
 };
 pub use router::{CONTROLLER, Message, Router, needs_validation};
 pub use service::readers::{NoteReader, READER_TOLD_EVERY};

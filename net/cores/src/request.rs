@@ -209,7 +209,7 @@ pub struct MissingRecords(pub RaftGroupId, pub (Offset, Offset));
 
 /// Has other nodes lead what the shard leads, before its node ends. Answered when that is so, or took too long.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
-pub struct HandOver;
+pub struct TransferLeadership;
 
 /// A request with an answer of its own.
 pub trait Request: Into<AnyRequest> + 'static {
@@ -299,7 +299,7 @@ requests! {
     LeaderEpochs(LeaderEpochs) -> Vec<Result<u32>>, by leader_epochs;
     DiskBytes(DiskBytes) -> Vec<Result<u64>>, by disk_bytes;
     Producers(Producers) -> Vec<Result<Vec<ProducerState>>>, by producers;
-    HandOver(HandOver) -> (), by hand_over;
+    TransferLeadership(TransferLeadership) -> (), by transfer_leadership;
     Describe(Describe) -> Vec<Result<Described>>, by describe;
     GroupImage(GroupImage) -> Bytes, by group_image;
     MissingRecords(MissingRecords) -> Records, by missing_records;

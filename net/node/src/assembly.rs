@@ -12,7 +12,7 @@ use crate::report::report_if_wanted;
 use crate::retention::RetentionTask;
 use crate::stalls::Stalls;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
-use flumen_cores::{ChannelEnds, HandOver, Router, create_channels};
+use flumen_cores::{ChannelEnds, Router, TransferLeadership, create_channels};
 use flumen_engine::Shard;
 use flumen_engine::control::Follow;
 use flumen_io::local::{LocalQueue, timeout};
@@ -159,7 +159,8 @@ async fn serve<B: IoBackend>(
     }
     if common.config.cluster.is_some() {
         // All shards at once, while their clients are still served.
-        let asked = (0..superblock.shards).map(|shard| backend.spawn(router.call(ShardId(shard), HandOver)));
+        let asked = (0..superblock.shards)
+            .map(|shard| backend.spawn(router.call(ShardId(shard), TransferLeadership)));
         for left in asked.collect::<Vec<_>>() {
             let _ = left.await;
         }

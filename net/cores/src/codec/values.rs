@@ -8,8 +8,8 @@ use crate::queue::{Acknowledge, Acquire, AcquiredRecords, CountQueues, LeaveQueu
 use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassign};
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
-    Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic, HandOver,
-    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
+    Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchedPart, GroupImage, GrowTopic,
+    LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers, TransferLeadership,
 };
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -74,7 +74,7 @@ macro_rules! archived {
 archived! {
     // Requests.
     CompleteFetch, OffsetsByTime, EpochEnds, DeleteRecords, LeaderEpochs, DiskBytes, Producers,
-    CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, HandOver, Describe, MetadataVersion,
+    CreateTopic, GrowTopic, AlterTopic, DeleteTopic, NewProducer, TransferLeadership, Describe, MetadataVersion,
     GroupImage, MissingRecords, Acquire, Acknowledge, LeaveQueue, CountQueues,
     JoinGroup, SyncGroup, Heartbeat, LeaveGroup, CommitOffsets, FetchOffsets, ListGroups, DescribeGroups,
     DeleteGroups, DeleteOffsets, ConsumerHeartbeat, ListConsumerGroups, DescribeConsumerGroups,

@@ -9,8 +9,8 @@ use crate::reassignment::{Elect, ForceReconfigure, Leaderships, LedThere, Reassi
 use crate::request::{
     AlterTopic, Append, AppendsDone, ChangeMetadata, CompleteFetch, CreateTopic, DeleteRecords, DeleteTopic,
     Describe, Described, DiskBytes, EpochEnds, EpochsAt, Fetch, FetchPart, FetchedPart, GroupImage,
-    GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime,
-    Producers,
+    GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer, OffsetsByTime, Producers,
+    TransferLeadership,
 };
 use crate::share::{AcknowledgeShared, AcquireOutcome, AcquireShared, CountShared, ResetShared};
 use bytes::{Bytes, BytesMut};
@@ -259,9 +259,9 @@ impl Sample for MetadataVersion {
     }
 }
 
-impl Sample for HandOver {
-    fn draw(_: &mut Chance) -> HandOver {
-        HandOver
+impl Sample for TransferLeadership {
+    fn draw(_: &mut Chance) -> TransferLeadership {
+        TransferLeadership
     }
 }
 

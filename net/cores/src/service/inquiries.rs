@@ -3,8 +3,8 @@
 use super::ShardService;
 use crate::request::{
     AlterTopic, ChangeMetadata, CreateTopic, DeleteRecords, DeleteTopic, Describe, Described, DiskBytes,
-    EpochEnds, EpochsAt, GroupImage, GrowTopic, HandOver, LeaderEpochs, MetadataVersion, MissingRecords,
-    NewProducer, OffsetsByTime, Producers,
+    EpochEnds, EpochsAt, GroupImage, GrowTopic, LeaderEpochs, MetadataVersion, MissingRecords, NewProducer,
+    OffsetsByTime, Producers, TransferLeadership,
 };
 use bytes::Bytes;
 use flumen_engine::metadata::Command;
@@ -121,7 +121,7 @@ impl<B: IoBackend> ShardService<B> {
         self.shard.records(request.0, request.1).await
     }
 
-    pub(crate) async fn hand_over(self: Rc<Self>, _: HandOver) -> Result<()> {
+    pub(crate) async fn transfer_leadership(self: Rc<Self>, _: TransferLeadership) -> Result<()> {
         self.shard.transfer_all_leaderships().await;
         Ok(())
     }
