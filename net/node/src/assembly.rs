@@ -3,6 +3,7 @@
 //! each take several.
 
 use crate::core_message::{Channels, CoreMessage};
+use crate::core_shards::CoreShards;
 use crate::directory::{open_taken, take};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, carry_wishes};
@@ -10,7 +11,6 @@ use crate::peers::PeerSide;
 use crate::queues::run_queues;
 use crate::report::report_if_wanted;
 use crate::retention::RetentionTask;
-use crate::stalls::Stalls;
 use crate::{Handle, Listening, NodeConfig, Observer, ports};
 use flumen_cores::{ChannelEnds, Router, TransferLeadership, create_channels};
 use flumen_engine::Shard;
@@ -119,14 +119,14 @@ async fn serve<B: IoBackend>(
     let superblock = membership.superblock().clone();
     observer.recovering(0, superblock.shards.into());
     channels.broadcast(|| CoreMessage::Open(Box::new(superblock.clone())));
-    let stalls =
-        Rc::new(Stalls::open(backend, common, &superblock, router, channels, membership.peers()).await?);
-    let control = stalls.control().clone();
+    let core_shards =
+        Rc::new(CoreShards::open(backend, common, &superblock, router, channels, membership.peers()).await?);
+    let control = core_shards.control().clone();
     let retention = RetentionTask::load(common, &control, router, channels, found.is_new).await;
     let wishes = control.control_or_refuse()?.wishes().clone();
     drop(backend.spawn(carry_wishes(backend.clone(), router.clone(), wishes)));
-    control.control_or_refuse()?.connect(inboxes(backend, &superblock, &stalls, router, channels));
-    drop(backend.spawn(listen(stalls.clone(), channels.clone())));
+    control.control_or_refuse()?.connect(inboxes(backend, &superblock, &core_shards, router, channels));
+    drop(backend.spawn(listen(core_shards.clone(), channels.clone())));
     let mut beginning = pin!(membership.begin(backend, common, &control, router, channels));
     let begun = match common.config.cluster {
         Some(_) => timeout(backend, BEGINS_WITHIN, &mut beginning).await.ok().transpose()?,
@@ -154,7 +154,7 @@ async fn serve<B: IoBackend>(
     common.observer.ready(listening);
     while !common.handle.is_stopped() {
         common.handle.beat(router.core());
-        report_if_wanted(backend, router, &common.handle, &common.open, || stalls.shards()).await;
+        report_if_wanted(backend, router, &common.handle, &common.open, || core_shards.shards()).await;
         backend.sleep(BEAT_EVERY).await;
     }
     if common.config.cluster.is_some() {
@@ -169,16 +169,16 @@ async fn serve<B: IoBackend>(
     listener.close();
     listeners.iter().for_each(KafkaListeners::close);
     channels.broadcast(|| CoreMessage::Stop);
-    stalls.close().await;
+    core_shards.close().await;
     channels.wait_for_others_to_close().await;
     drop(found.lock);
     Ok(())
 }
 
 /// Takes in what is said to the first core.
-async fn listen<B: IoBackend>(stalls: Rc<Stalls<B>>, channels: Channels<B>) {
+async fn listen<B: IoBackend>(core_shards: Rc<CoreShards<B>>, channels: Channels<B>) {
     while let Some(message) = channels.receive().await {
-        stalls.take(message);
+        core_shards.handle(message);
     }
 }
 
@@ -186,12 +186,12 @@ async fn listen<B: IoBackend>(stalls: Rc<Stalls<B>>, channels: Channels<B>) {
 fn inboxes<B: IoBackend>(
     backend: &B,
     superblock: &Superblock,
-    stalls: &Stalls<B>,
+    core_shards: &CoreShards<B>,
     router: &Router<B>,
     channels: &Channels<B>,
 ) -> Vec<LocalQueue<Follow>> {
     let inbox = |id: ShardId| {
-        stalls.inbox(id).cloned().unwrap_or_else(|| {
+        core_shards.inbox(id).cloned().unwrap_or_else(|| {
             let (core, channels, queue) = (router.core_of(id), channels.clone(), LocalQueue::unbounded());
             let news = queue.clone();
             drop(backend.spawn(async move {
@@ -238,28 +238,28 @@ async fn other_core<B: IoBackend>(
         beating.clone(),
         shards.clone(),
     )));
-    let mut stalls: Option<Stalls<B>> = None;
+    let mut core_shards: Option<CoreShards<B>> = None;
     while let Some(message) = channels.receive().await {
-        match (message, &stalls) {
+        match (message, &core_shards) {
             (CoreMessage::Stop, _) => break,
             (CoreMessage::Open(superblock), _) => {
                 let cluster = common.config.cluster.as_ref();
                 let peers = cluster.map(|cluster| Rc::new(PeerSide::new(cluster, &superblock)));
-                match Stalls::open(backend, common, &superblock, router, channels, peers).await {
+                match CoreShards::open(backend, common, &superblock, router, channels, peers).await {
                     Ok(opened) => {
                         *shards.borrow_mut() = opened.shards();
-                        stalls = Some(opened);
+                        core_shards = Some(opened);
                     }
                     Err(error) => common.observer.failed(error),
                 }
             }
-            (message, Some(stalls)) => stalls.take(message),
+            (message, Some(core_shards)) => core_shards.handle(message),
             _ => {}
         }
     }
     shards.take();
-    if let Some(stalls) = stalls {
-        stalls.close().await;
+    if let Some(core_shards) = core_shards {
+        core_shards.close().await;
     }
     beating.set(false);
 }

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod check;
 mod cluster;
 mod core_message;
+mod core_shards;
 mod directory;
 mod join;
 mod kafka;
@@ -22,7 +23,6 @@ mod report;
 mod retention;
 #[cfg(feature = "simulated")]
 pub mod simulated;
-mod stalls;
 
 pub use addresses::Names;
 pub use assembly::{Main, mains, run};

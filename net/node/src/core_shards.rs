@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const INCOMING_MAX: usize = 4096;
 
 /// One shard with what feeds it.
-struct Stall<B: IoBackend> {
+struct RunningShard<B: IoBackend> {
     shard: Rc<Shard<B>>,
     server: Rc<Server<B>>,
     incoming: LocalQueue<Handoff<B::Parts>>,
@@ -31,8 +31,8 @@ struct Stall<B: IoBackend> {
 }
 
 /// All of one core.
-pub(crate) struct Stalls<B: IoBackend> {
-    stalls: BTreeMap<ShardId, Stall<B>>,
+pub(crate) struct CoreShards<B: IoBackend> {
+    shards: BTreeMap<ShardId, RunningShard<B>>,
     router: Rc<Router<B>>,
     kafka: Option<KafkaFrontend<B>>,
     /// Links to other nodes, if there are any.
@@ -41,7 +41,7 @@ pub(crate) struct Stalls<B: IoBackend> {
     open: Arc<AtomicUsize>,
 }
 
-impl<B: IoBackend> Stalls<B> {
+impl<B: IoBackend> CoreShards<B> {
     /// Opens this core's shards and starts everything that serves them.
     pub(crate) async fn open(
         backend: &B,
@@ -50,33 +50,33 @@ impl<B: IoBackend> Stalls<B> {
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
         peers: Option<Rc<PeerSide<B>>>,
-    ) -> Result<Stalls<B>> {
+    ) -> Result<CoreShards<B>> {
         let (router, open) = (router.clone(), common.open.clone());
-        let mut opened = Stalls { stalls: BTreeMap::new(), router, kafka: None, peers, open };
+        let mut opened = CoreShards { shards: BTreeMap::new(), router, kafka: None, peers, open };
         let here = opened.router.core();
         opened.peers.iter().for_each(|peers| peers.connect_core(backend, &opened.router));
         let mine = (0..superblock.shards).map(ShardId).filter(|id| opened.router.core_of(*id) == here);
         for id in mine.collect::<Vec<_>>() {
-            let stall = open_stall(backend, common, superblock, id, &opened.router, channels).await?;
+            let running = open_shard(backend, common, superblock, id, &opened.router, channels).await?;
             if let Some(peers) = &opened.peers {
-                peers.connect(backend, &opened.router, &stall.shard);
-                drop(backend.spawn(stall.shard.clone().run_preferred_leader_election()));
+                peers.connect(backend, &opened.router, &running.shard);
+                drop(backend.spawn(running.shard.clone().run_preferred_leader_election()));
                 let router = opened.router.clone();
                 drop(
                     backend.spawn(
-                        stall
+                        running
                             .shard
                             .clone()
                             .run_members(move || Box::pin(router.call_controller(MetadataVersion))),
                     ),
                 );
-                drop(backend.spawn(stall.shard.clone().run_scrubber()));
+                drop(backend.spawn(running.shard.clone().run_scrubber()));
             }
-            opened.router.open(stall.shard.clone());
-            opened.stalls.insert(id, stall);
+            opened.router.open(running.shard.clone());
+            opened.shards.insert(id, running);
         }
         if common.config.kafka.is_some() {
-            let own = opened.stalls.values().next().expect("a core has a shard");
+            let own = opened.shards.values().next().expect("a core has a shard");
             opened.kafka = Some(KafkaFrontend::start(&own.shard, &opened.router, channels));
         }
         Ok(opened)
@@ -84,28 +84,30 @@ impl<B: IoBackend> Stalls<B> {
 
     /// The shard that has the control groups, on the first core.
     pub(crate) fn control(&self) -> &Rc<Shard<B>> {
-        &self.stalls[&CONTROLLER].shard
+        &self.shards[&CONTROLLER].shard
     }
 
     pub(crate) fn shards(&self) -> Vec<Rc<Shard<B>>> {
-        self.stalls.values().map(|stall| stall.shard.clone()).collect()
+        self.shards.values().map(|running| running.shard.clone()).collect()
     }
 
     /// Where a shard of this core takes its news from.
     pub(crate) fn inbox(&self, shard: ShardId) -> Option<&LocalQueue<Follow>> {
-        self.stalls.get(&shard).map(|stall| &stall.inbox)
+        self.shards.get(&shard).map(|running| &running.inbox)
     }
 
     /// Takes in what is said to this core while it serves. With a full queue it stands still, which the watchdog sees: then a
     /// connection is dropped.
-    pub(crate) fn take(&self, message: CoreMessage<B::Parts>) {
+    pub(crate) fn handle(&self, message: CoreMessage<B::Parts>) {
         match message {
-            CoreMessage::Follow(shard, follow) => drop(self.stalls[&shard].inbox.try_push(follow)),
+            CoreMessage::Follow(shard, follow) => drop(self.shards[&shard].inbox.try_push(follow)),
             CoreMessage::Retention(policy) => {
-                self.stalls.values().for_each(|stall| stall.shard.set_retention_policy((*policy).clone()));
+                self.shards
+                    .values()
+                    .for_each(|running| running.shard.set_retention_policy((*policy).clone()));
             }
             CoreMessage::Serve(shard, handoff) => {
-                if self.stalls[&shard].incoming.try_push(handoff).is_err() {
+                if self.shards[&shard].incoming.try_push(handoff).is_err() {
                     self.open.fetch_sub(1, Ordering::Relaxed);
                 }
             }
@@ -129,36 +131,36 @@ impl<B: IoBackend> Stalls<B> {
 
     /// Ends connections, then shards, and waits until what was queued is durable.
     pub(crate) async fn close(&self) {
-        for Stall { inbox, incoming, server, .. } in self.stalls.values() {
+        for RunningShard { inbox, incoming, server, .. } in self.shards.values() {
             inbox.close();
             incoming.close();
             server.close();
         }
         self.kafka.iter().for_each(KafkaFrontend::close);
         self.router.close();
-        self.stalls.values().for_each(|stall| stall.shard.close());
-        for stall in self.stalls.values() {
-            stall.shard.ended().await;
+        self.shards.values().for_each(|running| running.shard.close());
+        for running in self.shards.values() {
+            running.shard.ended().await;
         }
         self.peers.iter().for_each(|peers| peers.close());
         self.router.end();
     }
 }
 
-impl<B: IoBackend> Drop for Stalls<B> {
+impl<B: IoBackend> Drop for CoreShards<B> {
     fn drop(&mut self) {
-        self.stalls.values().for_each(|stall| stall.shard.forget_waiting());
+        self.shards.values().for_each(|running| running.shard.forget_waiting());
     }
 }
 
-async fn open_stall<B: IoBackend>(
+async fn open_shard<B: IoBackend>(
     backend: &B,
     common: &Common,
     superblock: &Superblock,
     id: ShardId,
     router: &Rc<Router<B>>,
     channels: &Channels<B>,
-) -> Result<Stall<B>> {
+) -> Result<RunningShard<B>> {
     let config = ShardConfig {
         node: superblock.member.as_ref().map_or(NodeId::FIRST, |member| member.node),
         members: match &superblock.member {
@@ -171,14 +173,14 @@ async fn open_stall<B: IoBackend>(
         seed: backend.entropy(),
     };
     let began = backend.now();
-    let (shard, found) = Shard::open(backend.clone(), config).await?;
+    let (shard, scan) = Shard::open(backend.clone(), config).await?;
     tracing::info!(
         shard = id.0,
         ms = backend.now().since(began).as_millis() as u64,
-        frames = found.frames,
-        bytes = found.bytes,
-        torn = found.torn.is_some(),
-        damage = found.corruption.len(),
+        frames = scan.frames,
+        bytes = scan.bytes,
+        torn = scan.torn.is_some(),
+        damage = scan.corruption.len(),
         "shard recovered"
     );
     let observer = common.observer.clone();
@@ -197,5 +199,5 @@ async fn open_stall<B: IoBackend>(
     let channels = channels.clone();
     let report = move |report| channels.send(0, CoreMessage::Report(report));
     drop(backend.spawn(shard.clone().run_follower(inbox.clone(), report)));
-    Ok(Stall { shard, server, incoming, inbox })
+    Ok(RunningShard { shard, server, incoming, inbox })
 }
