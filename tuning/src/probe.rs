@@ -123,7 +123,7 @@ fn assemble(fingerprint: Fingerprint, rounds: &[Round]) -> Profile {
         bandwidth: bandwidth(|round| round.bandwidth),
     };
     let sequential = (bandwidth(|round| round.sequential_write), bandwidth(|round| round.sequential_read));
-    Profile::of_figures(fingerprint, write, sequential, loopback)
+    Profile::from_results(fingerprint, write, sequential, loopback)
 }
 
 /// A node that runs here would be disturbed, and would disturb the figures.

@@ -199,7 +199,7 @@ impl Profile {
     }
 
     /// A profile of these figures, before anything was concluded from them.
-    pub(crate) fn of_figures(
+    pub(crate) fn from_results(
         fingerprint: Fingerprint,
         write: Vec<WriteResult>,
         sequential: (Bandwidth, Bandwidth),

@@ -5,8 +5,8 @@ use crate::probe::stats::Percentiles;
 use proptest::prelude::*;
 
 fn profile(quality: Quality, p50: f64) -> Profile {
-    let figures = Percentiles { samples: 9, per_second: 1.5, p50, p90: 2.0, p99: 3.0, p99_9: 4.0, max: 5.0 };
-    let series = Series::of(vec![figures, figures, figures]);
+    let results = Percentiles { samples: 9, per_second: 1.5, p50, p90: 2.0, p99: 3.0, p99_9: 4.0, max: 5.0 };
+    let series = Series::of(vec![results, results, results]);
     let bandwidth = Bandwidth::of(&[1e9, 2e9, 3e9]);
     let disk = DiskFingerprint {
         name: "nvme0n1".to_owned(),
@@ -27,7 +27,7 @@ fn profile(quality: Quality, p50: f64) -> Profile {
         .map(|method| WriteResult { bytes: 4096, method, depth: 1, latency: series.clone() })
         .to_vec();
     let loopback = Loopback { round_trip: series, bandwidth: bandwidth.clone() };
-    let mut profile = Profile::of_figures(fingerprint, write, (bandwidth.clone(), bandwidth), loopback);
+    let mut profile = Profile::from_results(fingerprint, write, (bandwidth.clone(), bandwidth), loopback);
     profile.quality = quality;
     profile.set_durable_write(DurableWrite::Flush, "because".to_owned());
     profile

@@ -42,21 +42,21 @@ fn run_probe(args: &ProbeArgs, json: bool) -> u8 {
     bar.finish_and_clear();
     let profile = match result {
         Ok(profile) => profile,
-        Err(error) => return complain(&error),
+        Err(error) => return report_error(&error),
     };
-    print(&if json { pretty(&profile) } else { figures(&profile) });
+    print(&if json { pretty(&profile) } else { render_results(&profile) });
     if !args.no_save {
         match save_profile(&args.data, &profile) {
             Ok(path) if !json => print(&format!("saved as {}\n", path.display())),
             Ok(_) => {}
-            Err(error) => return complain(&error),
+            Err(error) => return report_error(&error),
         }
     }
     u8::from(args.strict && !profile.quality.is_stable())
 }
 
 /// The figures as text for a person.
-fn figures(profile: &Profile) -> String {
+fn render_results(profile: &Profile) -> String {
     let mut out = String::new();
     let _ = writeln!(
         out,
@@ -121,7 +121,7 @@ fn print(text: &str) {
     let _ = io::stdout().lock().write_all(text.as_bytes());
 }
 
-fn complain(error: &io::Error) -> u8 {
+fn report_error(error: &io::Error) -> u8 {
     let _ = writeln!(io::stderr().lock(), "error: {error}");
     EXIT_IO
 }

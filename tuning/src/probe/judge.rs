@@ -59,14 +59,14 @@ fn method(profile: &Profile) -> (DurableWrite, String) {
         return (DurableWrite::Dsync, "nothing to compare".to_owned());
     }
     let ratio = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
-    let figures = format!(
+    let results = format!(
         "with one write in flight, p50 of O_DSYNC is {ratio:.2} times that of write and flush (mean over {} sizes)",
         ratios.len()
     );
     if ratio >= FLUSH_GAIN_MIN {
-        (DurableWrite::Flush, figures)
+        (DurableWrite::Flush, results)
     } else {
-        (DurableWrite::Dsync, format!("{figures}, and it is one operation instead of two"))
+        (DurableWrite::Dsync, format!("{results}, and it is one operation instead of two"))
     }
 }
 
@@ -86,7 +86,7 @@ fn quality(write: &[WriteResult], pressure: Pressure) -> (Quality, String) {
         return unstable("nothing was measured".to_owned());
     };
     let percent = |case: &WriteResult| case.latency.variation * 100.0;
-    let figures = format!(
+    let results = format!(
         "p50 varied by {:.0} % in the middle case and {:.0} % in the worst ({} KiB, {})",
         percent(middle),
         percent(worst),
@@ -94,9 +94,9 @@ fn quality(write: &[WriteResult], pressure: Pressure) -> (Quality, String) {
         worst.method.name()
     );
     if middle.latency.variation > VARIATION_MIDDLE_MAX || worst.latency.variation > VARIATION_ANY_MAX {
-        unstable(figures)
+        unstable(results)
     } else {
-        (Quality::Stable, figures)
+        (Quality::Stable, results)
     }
 }
 

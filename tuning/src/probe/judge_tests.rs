@@ -42,7 +42,7 @@ fn profile(disk: DiskFingerprint, write: Vec<WriteResult>) -> Profile {
     };
     let bandwidth = Bandwidth::of(&[1e9]);
     let loopback = Loopback { round_trip: series(&[50.0]), bandwidth: bandwidth.clone() };
-    Profile::of_figures(fingerprint, write, (bandwidth.clone(), bandwidth), loopback)
+    Profile::from_results(fingerprint, write, (bandwidth.clone(), bandwidth), loopback)
 }
 
 fn compared(dsync: f64, flush: f64) -> Vec<WriteResult> {

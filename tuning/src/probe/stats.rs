@@ -166,12 +166,12 @@ mod tests {
         for micros in 1..=1000 {
             samples.record(Duration::from_micros(micros));
         }
-        let figures = samples.percentiles(Duration::from_secs(2));
-        assert_eq!(figures.samples, 1000);
-        assert_eq!(figures.per_second, 500.0);
-        assert!((figures.p50 - 500.0).abs() < 1.0, "{figures:?}");
-        assert!((figures.p99 - 990.0).abs() < 2.0, "{figures:?}");
-        assert!((figures.max - 1000.0).abs() < 1.0, "{figures:?}");
+        let results = samples.percentiles(Duration::from_secs(2));
+        assert_eq!(results.samples, 1000);
+        assert_eq!(results.per_second, 500.0);
+        assert!((results.p50 - 500.0).abs() < 1.0, "{results:?}");
+        assert!((results.p99 - 990.0).abs() < 2.0, "{results:?}");
+        assert!((results.max - 1000.0).abs() < 1.0, "{results:?}");
     }
 
     #[test]
