@@ -211,7 +211,7 @@ impl<B: IoBackend> Connection<B> {
                 name: resource.resource_name.as_str().to_owned(),
                 changes: changes.collect(),
                 replace: true,
-                rehearse: request.validate_only,
+                validate_only: request.validate_only,
             };
             let (code, message) = outcome(Api::AlterConfigs, &self.alter(requested).await);
             let result = alter_configs_response::AlterConfigsResourceResponse::default()
@@ -247,7 +247,7 @@ impl<B: IoBackend> Connection<B> {
                         name: resource.resource_name.as_str().to_owned(),
                         changes,
                         replace: false,
-                        rehearse: request.validate_only,
+                        validate_only: request.validate_only,
                     };
                     self.alter(requested).await
                 }
@@ -268,9 +268,9 @@ impl<B: IoBackend> Connection<B> {
         if requested.kind == BROKER {
             return self.alter_broker(requested).await;
         }
-        let Alteration { kind, name, changes, replace, rehearse } = requested;
+        let Alteration { kind, name, changes, replace, validate_only } = requested;
         if kind == GROUP {
-            return self.alter_group(&name, changes, replace, rehearse).await;
+            return self.alter_group(&name, changes, replace, validate_only).await;
         }
         if kind != TOPIC {
             return Err(unsupported(kind));
@@ -279,7 +279,7 @@ impl<B: IoBackend> Connection<B> {
         if !changes.iter().all(|(key, _)| keys.insert(key)) {
             return Err(Error::new(Code::InvalidRequest, "name each setting of a topic once in a request"));
         }
-        self.router().call_controller(AlterTopic { name, changes, replace, rehearse }).await
+        self.router().call_controller(AlterTopic { name, changes, replace, rehearse: validate_only }).await
     }
 }
 
@@ -290,7 +290,7 @@ struct Alteration {
     changes: Vec<(String, Change)>,
     /// What is not named goes back to its default.
     replace: bool,
-    rehearse: bool,
+    validate_only: bool,
 }
 
 /// The settings that some keys name. No keys select all.

@@ -67,14 +67,14 @@ impl<B: IoBackend> Connection<B> {
     async fn create_topic_result(
         &self,
         requested: CreatableTopic,
-        rehearse: bool,
+        validate_only: bool,
         version: i16,
     ) -> CreatableTopicResult {
         let result = CreatableTopicResult::default()
             .with_name(requested.name.clone())
             .with_num_partitions(-1)
             .with_replication_factor(-1);
-        let (partitions, replicas) = match self.create_topic(&requested, rehearse).await {
+        let (partitions, replicas) = match self.create_topic(&requested, validate_only).await {
             Ok(created) if version >= 5 => created,
             Ok(_) => return result,
             Err((code, message)) => return result.with_error_code(code).with_error_message(message),
@@ -97,7 +97,7 @@ impl<B: IoBackend> Connection<B> {
     async fn create_topic(
         &self,
         requested: &CreatableTopic,
-        rehearse: bool,
+        validate_only: bool,
     ) -> std::result::Result<(u32, i16), ErrorAndMessage> {
         let to_kafka = |error: Error| outcome(Api::CreateTopics, &Err::<(), _>(error));
         let name = requested.name.as_str().to_owned();
@@ -124,9 +124,9 @@ impl<B: IoBackend> Connection<B> {
             }
             settings.push((pair.name.as_str().to_owned(), value.to_owned()));
         }
-        let create = CreateTopic { name, partitions, replicas, settings, rehearse };
+        let create = CreateTopic { name, partitions, replicas, settings, rehearse: validate_only };
         self.router().call_controller(create).await.map_err(to_kafka)?;
-        if !rehearse {
+        if !validate_only {
             self.wait_for_topic(requested.name.as_str(), 1).await;
             let assignments =
                 requested.assignments.iter().map(|one| (one.partition_index, &one.broker_ids[..]));
@@ -203,7 +203,11 @@ impl<B: IoBackend> Connection<B> {
         results.finish(|results| CreatePartitionsResponse::default().with_results(results))
     }
 
-    async fn grow(&self, requested: CreatePartitionsTopic, rehearse: bool) -> CreatePartitionsTopicResult {
+    async fn grow(
+        &self,
+        requested: CreatePartitionsTopic,
+        validate_only: bool,
+    ) -> CreatePartitionsTopicResult {
         let result = CreatePartitionsTopicResult::default().with_name(requested.name.clone());
         if requested.assignments.as_ref().is_some_and(|assignments| !assignments.is_empty()) {
             // The assignments are checked against the topic as it is now.
@@ -219,9 +223,10 @@ impl<B: IoBackend> Connection<B> {
         }
         let (name, partitions) =
             (requested.name.as_str().to_owned(), u32::try_from(requested.count).unwrap_or(0));
-        let grown = self.router().call_controller(GrowTopic { name, partitions, rehearse }).await;
+        let grown =
+            self.router().call_controller(GrowTopic { name, partitions, rehearse: validate_only }).await;
         let (mut code, mut message) = outcome(Api::CreatePartitions, &grown);
-        if grown.is_ok() && !rehearse {
+        if grown.is_ok() && !validate_only {
             self.wait_for_topic(requested.name.as_str(), partitions as usize).await;
             let assignments = requested.assignments.iter().flatten().rev().map(|one| &one.broker_ids[..]);
             if let Err(error) =

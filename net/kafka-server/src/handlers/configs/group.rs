@@ -58,7 +58,7 @@ impl<B: IoBackend> Connection<B> {
         name: &str,
         changes: Vec<(String, Change)>,
         replace: bool,
-        rehearse: bool,
+        validate_only: bool,
     ) -> Result<()> {
         let keys = CONSUMER_SETTINGS.iter().map(|setting| setting.key);
         let keys = keys.chain(SHARE_SETTINGS.iter().map(|setting| setting.key));
@@ -71,10 +71,10 @@ impl<B: IoBackend> Connection<B> {
             SubscriptionName::of_group(name)?;
         }
         let (before, change) = (self.stored_share_group(name).await?, ShareChange::Settings(of_share_group));
-        if before.clone().altered(&change)? != before && !rehearse {
+        if before.clone().altered(&change)? != before && !validate_only {
             self.alter_share_group(name, change).await?;
         }
-        if updates.is_empty() || rehearse {
+        if updates.is_empty() || validate_only {
             return Ok(());
         }
         let (view, features) = (self.view(), Feature::GroupSettings as u64);

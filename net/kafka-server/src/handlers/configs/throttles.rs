@@ -55,7 +55,7 @@ impl<B: IoBackend> Connection<B> {
             }
         }
         for (_, side) in RATES.into_iter().filter(|(_, side)| {
-            !requested.rehearse && rates[*side as usize] != node.throttles[*side as usize]
+            !requested.validate_only && rates[*side as usize] != node.throttles[*side as usize]
         }) {
             let throttle = Reshape::Throttle(node.id, side, rates[side as usize]);
             self.router().call_controller(ChangeMetadata(Box::new(throttle.into()))).await?;
