@@ -118,8 +118,9 @@ impl Plan {
     pub fn limits(&self) -> Limits {
         let usual = Limits::simulation();
         // Some directories have the first format.
-        let write_once_bytes_min = if self.seed.is_multiple_of(4) { 0 } else { usual.write_once_bytes_min };
-        Limits { journal_bytes: self.journal_bytes, write_once_bytes_min, ..usual }
+        let write_once_bytes_min =
+            if self.seed.is_multiple_of(4) { 0 } else { usual.journal_bypass_bytes_min };
+        Limits { journal_bytes: self.journal_bytes, journal_bypass_bytes_min: write_once_bytes_min, ..usual }
     }
 
     /// The largest record that fits into a batch that the node takes: a file of the journal holds two batches.

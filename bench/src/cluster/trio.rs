@@ -125,7 +125,7 @@ impl Trio {
     ) -> Box<dyn Part> {
         Box::new(RunAs::new(part, move |part, length| {
             let bytes = Limits::production().cache_bytes as u64
-                + Limits::production().fill_bytes_per_second * (length.as_secs() + 1);
+                + Limits::production().catch_up_bytes_per_second * (length.as_secs() + 1);
             let (leaders, mut producer) =
                 ([self.leader(&measured)?, self.leader(&load)?], self.producer(&load)?);
             let follower =
@@ -227,7 +227,7 @@ impl Trio {
     /// Gives the topic of a load more than can be moved within a part's time.
     pub(crate) fn preload(&self, load: &Load, length: Duration) -> Result<()> {
         let mut producer = self.producer(load)?;
-        let bytes = Limits::production().fill_bytes_per_second * (2 * length.as_secs() + 6);
+        let bytes = Limits::production().catch_up_bytes_per_second * (2 * length.as_secs() + 6);
         let requests = bytes / producer.bytes_per_request();
         run_count(producer.as_mut(), load.in_flight.into(), requests).map(drop)
     }

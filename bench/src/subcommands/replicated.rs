@@ -93,7 +93,7 @@ pub fn plan(ground: &Ground, common: &Common, members: &Arc<dyn Members>) -> Res
             Limit::at_least(
                 "moved",
                 Figure::Bytes,
-                Limits::production().fill_bytes_per_second as f64 / 2.0,
+                Limits::production().catch_up_bytes_per_second as f64 / 2.0,
                 vec![Base::One],
             ),
             Limit::most("leader_killed", Figure::P50, half),

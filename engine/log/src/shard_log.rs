@@ -368,7 +368,7 @@ impl<B: IoBackend> ShardLog<B> {
         }
         drop(order);
         let unflushed = log.segments().map_or(0, Segments::unflushed_bytes);
-        if unflushed >= self.spec.limits.spread_bytes as u64 {
+        if unflushed >= self.spec.limits.segment_flush_bytes as u64 {
             self.queue_flush(log);
         }
         if total > self.spec.limits.cache_bytes {

@@ -347,7 +347,7 @@ impl<B: IoBackend> Shard<B> {
     }
 
     pub(super) fn bounds(&self) -> Bounds {
-        let subscriptions_max = u32::try_from(self.limits.subscriptions_max).unwrap_or(u32::MAX);
+        let subscriptions_max = u32::try_from(self.limits.consumer_groups_max).unwrap_or(u32::MAX);
         let of_journal = self.log.journal_bytes() / OFFSETS_JOURNAL_DIVISOR;
         Bounds { subscriptions_max, state_bytes_max: OFFSETS_BYTES_MAX.min(of_journal) }
     }

@@ -232,7 +232,8 @@ impl<B: IoBackend> Shard<B> {
             return;
         }
         let time_at = |rate: u64| Duration::from_micros(bytes as u64 * 1_000_000 / rate.max(1));
-        let paced = self.copies.paced_until.get().max(began).plus(time_at(self.limits.fill_bytes_per_second));
+        let paced =
+            self.copies.paced_until.get().max(began).plus(time_at(self.limits.catch_up_bytes_per_second));
         self.copies.paced_until.set(paced);
         while !partition.closed.get() && !self.closing.get() && !blocks_partition(partition) {
             let until = self

@@ -21,7 +21,7 @@ const TRIES_MAX: u32 = 10;
 impl<B: IoBackend> Shard<B> {
     /// Does what the head of this file says, until the shard ends. For nodes of a cluster.
     pub async fn run_scrubber(self: Rc<Self>) {
-        let every = Duration::from_millis(self.limits.scrub_every_ms);
+        let every = Duration::from_millis(self.limits.scrub_interval_ms);
         let (mut pause, mut since) = (every / FIRST_AFTER_PART, self.backend.now());
         while !every.is_zero() && !self.closing.get() {
             self.backend.sleep(AGAIN).await;

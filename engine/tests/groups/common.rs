@@ -21,7 +21,7 @@ pub const NODE: Uuid = Uuid::from_u128(7);
 pub fn limits() -> Limits {
     Limits {
         group_retention_ms: 200_000,
-        subscriptions_max: 500,
+        consumer_groups_max: 500,
         group_members_max: 1_000,
         ..Limits::simulation()
     }

@@ -249,7 +249,7 @@ impl<B: IoBackend> ReassignmentManager<B> {
         reports: &ReplicaReports,
     ) -> Result<()> {
         let (shard, PlanState { steps, full, .. }) = (self.service.shard(), &mut self.state);
-        let mut budget = Budget::new(view, shard.limits().moving_bytes_max);
+        let mut budget = Budget::new(view, shard.limits().reassignment_bytes_max);
         for one in reassigning.iter().filter(|one| reports.leader(one.raft_group).is_some()) {
             let Some(Move { original: before, .. }) = one.reassignment.as_deref() else { continue };
             let to = one.places();

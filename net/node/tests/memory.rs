@@ -134,7 +134,7 @@ fn ten_times_the_cache_goes_through_and_memory_stays_within_its_bound() {
                 cached_max = cached_max.max(cached.parse::<u64>().unwrap());
             }
             // The bound: the cache, what each partition may have before it is spread, and what one flush brings.
-            let bound = cache + 4 * config(1).limits.spread_bytes as u64 + 256 * 1024;
+            let bound = cache + 4 * config(1).limits.segment_flush_bytes as u64 + 256 * 1024;
             assert!(cached_max <= bound, "{cached_max} bytes cached, {bound} allowed");
             for raft_group in groups {
                 assert_eq!(

@@ -73,7 +73,7 @@ pub fn run(nodes: usize, partitions: usize, report: impl Fn(String) + 'static) -
 fn start((number, machine): (usize, &ClusterMachine)) -> (Arc<Seen>, Arc<Handle>) {
     let (seen, handle) = (Arc::new(Seen::default()), Arc::new(Handle::new(1)));
     let limits =
-        Limits { scrub_every_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
+        Limits { scrub_interval_ms: 0, auto_balance: false, disk_reserve_bytes: 1 << 20, ..Limits::small() };
     let config = NodeConfig { limits, ..site::config(number, REPLICAS, 1) };
     machine.start(|machine| mains(machine, 1, config, seen.clone(), handle.clone()));
     (seen, handle)

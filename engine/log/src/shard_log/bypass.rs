@@ -129,7 +129,7 @@ impl<B: IoBackend> ShardLog<B> {
     pub(super) fn plan_bypass(&self, log: &RaftGroupLog<B>, write: &Write) -> Option<BypassWrite<B>> {
         let (segments, first) = (log.segments()?, write.entries.first()?.index.0);
         segments.replace_from(first);
-        let bytes_min = self.spec.limits.write_once_bytes_min;
+        let bytes_min = self.spec.limits.journal_bypass_bytes_min;
         let batches = write.entries.iter().filter(|entry| entry.kind == EntryKind::Batch);
         let bytes = batches
             .clone()

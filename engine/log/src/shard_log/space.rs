@@ -131,7 +131,7 @@ impl<B: IoBackend> ShardLog<B> {
         if !self.space.is_low.replace(is_low) && is_low && !self.is_full() {
             tracing::warn!(free, limit = limits.disk_warn_bytes, "disk space is getting short");
         }
-        let recycled_bytes = if is_low || self.is_full() { 0 } else { limits.spare_bytes_max };
+        let recycled_bytes = if is_low || self.is_full() { 0 } else { limits.recycled_segments_bytes_max };
         if self.bypass.is_enabled.get() {
             self.open_files
                 .expire_recycled_files(&self.backend, self.spec.dir.join("spare"), recycled_bytes)

@@ -88,8 +88,18 @@ constants! {
     WRITE_GROUP_BYTES_MAX: usize = 1024 * 1024;
 }
 
+/// A field of the node's limits, under its current name if it was renamed.
+macro_rules! node_field {
+    ($limits:ident.$field:ident) => {
+        $limits.$field
+    };
+    ($limits:ident.$field:ident as $current:ident) => {
+        $limits.$current
+    };
+}
+
 macro_rules! limits {
-    ($($field:ident: $type:ty,)*) => {
+    ($($field:ident $(as $current:ident)?: $type:ty,)*) => {
         /// The configurable limits that a node had in release 0.1.0.
         #[deprecated(since = "0.1.1", note = "internal to the node: `flumen config` shows a node's limits")]
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,13 +108,14 @@ macro_rules! limits {
 
         impl Limits {
             fn from_node(limits: &node::limits::Limits) -> Limits {
-                Limits { $($field: limits.$field,)* }
+                Limits { $($field: node_field!(limits.$field $(as $current)?),)* }
             }
 
             /// Limits that were added since 0.1.0 get their production values.
-            #[allow(clippy::needless_update)]
             pub(crate) fn to_node(&self) -> node::limits::Limits {
-                node::limits::Limits { $($field: self.$field,)* ..node::limits::Limits::production() }
+                let mut limits = node::limits::Limits::production();
+                $(node_field!(limits.$field $(as $current)?) = self.$field;)*
+                limits
             }
         }
     };
@@ -113,9 +124,9 @@ macro_rules! limits {
 limits! {
     journal_bytes: u64,
     cache_bytes: usize,
-    spread_bytes: usize,
-    write_once_bytes_min: usize,
-    spare_bytes_max: u64,
+    spread_bytes as segment_flush_bytes: usize,
+    write_once_bytes_min as journal_bypass_bytes_min: usize,
+    spare_bytes_max as recycled_segments_bytes_max: u64,
     segment_bytes: u64,
     batch_bytes_max: usize,
     partitions_per_shard_max: usize,
@@ -134,15 +145,15 @@ limits! {
     idle_ms_max: u64,
     write_stall_ms_max: u64,
     mark_idle_ms: u64,
-    subscriptions_max: usize,
+    subscriptions_max as consumer_groups_max: usize,
     group_members_max: usize,
     group_session_ms_min: i32,
     group_session_ms_max: i32,
-    group_first_delay_ms: u64,
+    group_first_delay_ms as group_initial_rebalance_delay_ms: u64,
     group_retention_ms: u64,
-    scrub_every_ms: u64,
-    fill_bytes_per_second: u64,
-    moving_bytes_max: u64,
+    scrub_every_ms as scrub_interval_ms: u64,
+    fill_bytes_per_second as catch_up_bytes_per_second: u64,
+    moving_bytes_max as reassignment_bytes_max: u64,
     replace_after_ms: u64,
     default_replicas: usize,
     default_partitions: u32,

@@ -54,12 +54,12 @@ pub struct Limits {
     pub cache_bytes: usize,
     /// A partition's batches go to its segment once they are so many bytes. Acks beside such a write are late: where
     /// it was measured, 64 KiB raised the 99th percentile of one append at a time, and 256 KiB that of many.
-    pub spread_bytes: usize,
+    pub segment_flush_bytes: usize,
     /// Batches of one partition that come together go straight to their segment from so many bytes on, at the price of a second
     /// flush before their ack; 0 never. A full batch of our own client has a little less than 256 KiB.
-    pub write_once_bytes_min: usize,
+    pub journal_bypass_bytes_min: usize,
     /// Files of expired segments that a shard keeps for a moment, to write new ones into.
-    pub spare_bytes_max: u64,
+    pub recycled_segments_bytes_max: u64,
     /// A segment rolls at this size unless the topic says otherwise.
     pub segment_bytes: u64,
     /// Largest record batch unless the topic says otherwise; Kafka's `message.max.bytes`.
@@ -97,7 +97,7 @@ pub struct Limits {
     /// A journal idle for this long writes one mark block, so that the last ack leaves evidence.
     pub mark_idle_ms: u64,
     /// Named subscriptions of a node.
-    pub subscriptions_max: usize,
+    pub consumer_groups_max: usize,
     /// Members of one consumer group.
     pub group_members_max: usize,
     /// The shortest session that a member may ask for; Kafka's `group.min.session.timeout.ms`.
@@ -105,17 +105,17 @@ pub struct Limits {
     /// The longest session that a member may ask for; Kafka's `group.max.session.timeout.ms`.
     pub group_session_ms_max: i32,
     /// How long an empty group waits for more members; Kafka's `group.initial.rebalance.delay.ms`.
-    pub group_first_delay_ms: u64,
+    pub group_initial_rebalance_delay_ms: u64,
     /// A group without members is forgotten after this long; Kafka's `offsets.retention.minutes`.
     pub group_retention_ms: u64,
     /// Deletion by age spares a record for this long after its append, or for `retention.ms` if that is shorter.
     pub retention_grace_ms: u64,
     /// So often a node of a cluster reads all that it has stored, to find rot; 0 never.
-    pub scrub_every_ms: u64,
+    pub scrub_interval_ms: u64,
     /// A shard fetches no more than this in a second of the records that its replicas lack: what is written now goes first.
-    pub fill_bytes_per_second: u64,
+    pub catch_up_bytes_per_second: u64,
     /// The controller begins no further move to a node while those under way have so much to copy there; one always may.
-    pub moving_bytes_max: u64,
+    pub reassignment_bytes_max: u64,
     /// The replicas of a node that has been away for so long are made anew on others; 0 never.
     pub replace_after_ms: u64,
     /// Replicas of topics that name no number, as far as there are nodes: 1 or 3.
@@ -141,9 +141,9 @@ impl Limits {
         Limits {
             journal_bytes: 1 << 30,
             cache_bytes: 256 << 20,
-            spread_bytes: 128 * 1024,
-            write_once_bytes_min: 192 * 1024,
-            spare_bytes_max: 2 << 30,
+            segment_flush_bytes: 128 * 1024,
+            journal_bypass_bytes_min: 192 * 1024,
+            recycled_segments_bytes_max: 2 << 30,
             segment_bytes: 256 << 20,
             batch_bytes_max: 1024 * 1024 + 12,
             partitions_per_shard_max: 10_000,
@@ -162,16 +162,16 @@ impl Limits {
             idle_ms_max: 600_000,
             write_stall_ms_max: 30_000,
             mark_idle_ms: 5,
-            subscriptions_max: 10_000,
+            consumer_groups_max: 10_000,
             group_members_max: 2_000,
             group_session_ms_min: 6_000,
             group_session_ms_max: 1_800_000,
-            group_first_delay_ms: 3_000,
+            group_initial_rebalance_delay_ms: 3_000,
             group_retention_ms: 7 * 24 * 3_600_000,
             retention_grace_ms: 5 * 60_000,
-            scrub_every_ms: 7 * 24 * 3_600_000,
-            fill_bytes_per_second: 64 << 20,
-            moving_bytes_max: 4 << 30,
+            scrub_interval_ms: 7 * 24 * 3_600_000,
+            catch_up_bytes_per_second: 64 << 20,
+            reassignment_bytes_max: 4 << 30,
             replace_after_ms: 15 * 60_000,
             default_replicas: REPLICAS_MAX,
             default_partitions: 1,
@@ -189,7 +189,7 @@ impl Limits {
             journal_bytes: JOURNAL_BYTES_MIN,
             cache_bytes: 16 << 20,
             segment_bytes: 16 << 20,
-            spare_bytes_max: 64 << 20,
+            recycled_segments_bytes_max: 64 << 20,
             disk_warn_bytes: 256 << 20,
             disk_refuse_bytes: 64 << 20,
             disk_reserve_bytes: 16 << 20,
@@ -201,9 +201,9 @@ impl Limits {
     pub fn simulation() -> Limits {
         Limits {
             cache_bytes: 256 * 1024,
-            spread_bytes: CHUNK_BYTES,
-            write_once_bytes_min: 2 * BLOCK_BYTES,
-            spare_bytes_max: 2 << 20,
+            segment_flush_bytes: CHUNK_BYTES,
+            journal_bypass_bytes_min: 2 * BLOCK_BYTES,
+            recycled_segments_bytes_max: 2 << 20,
             read_ahead_bytes_max: 128 * 1024,
             segment_bytes: 512 * 1024,
             partitions_per_shard_max: 64,
@@ -218,13 +218,13 @@ impl Limits {
             handshake_ms_max: 1_000,
             idle_ms_max: 30_000,
             write_stall_ms_max: 5_000,
-            subscriptions_max: 16,
+            consumer_groups_max: 16,
             group_members_max: 8,
             group_session_ms_min: 100,
-            group_first_delay_ms: 50,
+            group_initial_rebalance_delay_ms: 50,
             retention_grace_ms: 0,
-            scrub_every_ms: 2_000,
-            moving_bytes_max: 4 << 20,
+            scrub_interval_ms: 2_000,
+            reassignment_bytes_max: 4 << 20,
             replace_after_ms: 5_000,
             disk_warn_bytes: 3 << 20,
             disk_refuse_bytes: 2 << 20,

@@ -52,12 +52,12 @@ impl Settings {
     /// The settings of a node.
     pub fn of(limits: &Limits) -> Settings {
         Settings {
-            groups_max: limits.subscriptions_max,
+            groups_max: limits.consumer_groups_max,
             members_max: limits.group_members_max,
             group_bytes_max: GROUP_BYTES_MAX,
             bytes_max: OFFSETS_BYTES_MAX,
             session_ms: (limits.group_session_ms_min, limits.group_session_ms_max),
-            first_delay: Duration::from_millis(limits.group_first_delay_ms),
+            first_delay: Duration::from_millis(limits.group_initial_rebalance_delay_ms),
         }
     }
 }

@@ -159,7 +159,7 @@ impl Config {
                 "default_replicas is 1 or 3: two voters would stop when either is lost".to_owned(),
             ),
             (
-                self.limits.fill_bytes_per_second >= 1024,
+                self.limits.catch_up_bytes_per_second >= 1024,
                 "limits.fill_bytes_per_second must be at least 1 KiB".to_owned(),
             ),
             (

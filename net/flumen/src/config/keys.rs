@@ -244,9 +244,9 @@ fn limits() -> Vec<Key> {
              for (ulimit -n)."),
         key!("limits" "requests_in_flight_per_connection_max", Count, limits.requests_in_flight_per_connection_max,
             "Requests of one connection that wait for their reply; beyond it the connection is not read."),
-        key!("limits" "subscriptions_max", Count, limits.subscriptions_max,
+        key!("limits" "subscriptions_max", Count, limits.consumer_groups_max,
             "Named subscriptions of the node."),
-        key!("limits" "group_first_delay_ms", Duration, limits.group_first_delay_ms,
+        key!("limits" "group_first_delay_ms", Duration, limits.group_initial_rebalance_delay_ms,
             "How long an empty consumer group waits for more members before it shares partitions out; Kafka's \
              group.initial.rebalance.delay.ms."),
         key!("limits" "group_session_ms_min", Duration, limits.group_session_ms_min,
@@ -260,16 +260,16 @@ fn limits() -> Vec<Key> {
         key!("limits" "retention_grace_ms", Duration, limits.retention_grace_ms,
             "Deletion by age spares a record for this long after its append, or for retention.ms if that is shorter, so that \
              consumers get records with old timestamps. A restart begins the period again. Deletion by size does not wait."),
-        key!("limits" "write_once_bytes_min", Size, limits.write_once_bytes_min,
+        key!("limits" "write_once_bytes_min", Size, limits.journal_bypass_bytes_min,
             "Batches of one partition that come together go straight to their segment from this size on, and not through the \
              journal: half the writing, for one more flush before their ack. 0 never; a new directory then has the first format."),
-        key!("limits" "spare_bytes_max", Size, limits.spare_bytes_max,
+        key!("limits" "spare_bytes_max", Size, limits.recycled_segments_bytes_max,
             "Files of expired segments that a shard keeps for 20 seconds, to write such batches into; none while space is short."),
-        key!("limits" "fill_bytes_per_second", Size, limits.fill_bytes_per_second,
+        key!("limits" "fill_bytes_per_second", Size, limits.catch_up_bytes_per_second,
             "What a shard fetches in a second for replicas that move in, or were away. More is sooner done, and felt by producers."),
-        key!("limits" "moving_bytes_max", Size, limits.moving_bytes_max,
+        key!("limits" "moving_bytes_max", Size, limits.reassignment_bytes_max,
             "The cluster begins no further move to a node while those under way have so much to copy there."),
-        key!("limits" "scrub_every_ms", Duration, limits.scrub_every_ms,
+        key!("limits" "scrub_every_ms", Duration, limits.scrub_interval_ms,
             "So often a node of a cluster reads all that it has stored, at 4 MiB/s a shard, and fetches what has rotted from \
              the others; 0 never."),
         key!("limits" "producers_per_partition_max", Count, limits.producers_per_partition_max,

@@ -200,7 +200,8 @@ fn a_flag_that_is_wrong_is_named() {
 
 #[test]
 fn a_value_may_keep_the_quotes_that_a_shell_a_unit_file_or_another_file_left_on_it() {
-    let delay = |loaded: Result<Loaded>| loaded.map(|loaded| loaded.config.limits.group_first_delay_ms);
+    let delay =
+        |loaded: Result<Loaded>| loaded.map(|loaded| loaded.config.limits.group_initial_rebalance_delay_ms);
     for text in ["0s", "\"0s\"", "'0s'", " \"0s\" ", "\" 0s \""] {
         assert_eq!(
             delay(Loaded::from_text("", "", &[flag("limits.group_first_delay_ms", text)])),

@@ -127,7 +127,7 @@ impl<B: IoBackend> Connection<B> {
         let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
         let (mut results, mut repeats) = (EncodedList::new(header), Repeats::new());
         // Every name has group settings, so only this bounds their number: the groups, and as many that have only settings.
-        let mut groups_left = 2 * self.shard().limits().subscriptions_max;
+        let mut groups_left = 2 * self.shard().limits().consumer_groups_max;
         for (done, resource) in request.resources.into_iter().enumerate() {
             self.pace(done).await;
             let kind = resource.resource_type;

@@ -17,7 +17,7 @@ impl Nodes {
         for _ in 0..MISSED {
             self.produce("orders", 0, &"x".repeat(20_000)).await;
         }
-        self.start_with(node, |config| config.limits.fill_bytes_per_second = 100);
+        self.start_with(node, |config| config.limits.catch_up_bytes_per_second = 100);
         self.wait_ready().await;
         self.backend.sleep(ms(8_000)).await;
     }

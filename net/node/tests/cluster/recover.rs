@@ -125,7 +125,7 @@ fn only_partitions_without_a_majority_are_touched_and_one_that_was_half_copied_k
 fn what_the_newest_replica_lacks_and_an_older_one_has_is_not_given_up() {
     each(2, |nodes| async move {
         nodes.kill(1);
-        nodes.start_with(1, |config| config.limits.fill_bytes_per_second = 30_000);
+        nodes.start_with(1, |config| config.limits.catch_up_bytes_per_second = 30_000);
         nodes.let_join(3).await;
         nodes.let_join(4).await;
         nodes.stock("orders", -1, 40).await;

@@ -36,7 +36,7 @@ pub(super) struct Node {
 }
 
 pub(super) fn settings() -> Settings {
-    Settings::of(&Limits { group_members_max: 4, subscriptions_max: 3, ..Limits::production() })
+    Settings::of(&Limits { group_members_max: 4, consumer_groups_max: 3, ..Limits::production() })
 }
 
 /// A consumer's metadata: it reads these topics.

@@ -178,8 +178,8 @@ fn group_settings(limits: &Limits, built_in: &Limits) -> Vec<Shown> {
         entry(
             "group.initial.rebalance.delay.ms",
             Int,
-            limits.group_first_delay_ms,
-            built_in.group_first_delay_ms,
+            limits.group_initial_rebalance_delay_ms,
+            built_in.group_initial_rebalance_delay_ms,
             "How long an empty group waits for more members.",
         ),
         entry(
