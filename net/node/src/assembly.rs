@@ -7,7 +7,7 @@ use crate::core_shards::CoreShards;
 use crate::directory::{open_taken, take};
 use crate::kafka::KafkaListeners;
 use crate::membership::{Membership, carry_wishes};
-use crate::peers::PeerSide;
+use crate::peers::PeerLinks;
 use crate::queues::run_queues;
 use crate::report::report_if_wanted;
 use crate::retention::RetentionTask;
@@ -244,7 +244,7 @@ async fn other_core<B: IoBackend>(
             (CoreMessage::Stop, _) => break,
             (CoreMessage::Open(superblock), _) => {
                 let cluster = common.config.cluster.as_ref();
-                let peers = cluster.map(|cluster| Rc::new(PeerSide::new(cluster, &superblock)));
+                let peers = cluster.map(|cluster| Rc::new(PeerLinks::new(cluster, &superblock)));
                 match CoreShards::open(backend, common, &superblock, router, channels, peers).await {
                     Ok(opened) => {
                         *shards.borrow_mut() = opened.shards();

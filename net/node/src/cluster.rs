@@ -3,7 +3,7 @@
 
 use crate::addresses::{Names, try_each};
 use crate::directory::shard_spec;
-use crate::peers::PeerSide;
+use crate::peers::PeerLinks;
 use crate::{Advertised, NodeConfig};
 use flumen_engine::metadata::Address;
 use flumen_io::IoBackend;
@@ -86,7 +86,7 @@ pub(crate) async fn join<B: IoBackend>(
     backend: &B,
     config: &NodeConfig,
     cluster: &ClusterConfig,
-    peers: &PeerSide<B>,
+    peers: &PeerLinks<B>,
     superblock: Superblock,
     is_over: impl Fn() -> bool,
 ) -> Result<Superblock> {
@@ -114,7 +114,7 @@ pub(crate) async fn join<B: IoBackend>(
         None => {
             let (node, roll) = crate::join::apply(backend, cluster, peers.roster(), is_over).await?;
             let id = roll.cluster;
-            peers.hear(roll);
+            peers.update_member_list(roll);
             (id, Member { node, known: Vec::new() })
         }
     };

@@ -5,7 +5,7 @@ use crate::cluster::cluster_id;
 use crate::core_message::{Channels, CoreMessage};
 use crate::directory::shard_spec;
 use crate::kafka::KafkaFrontend;
-use crate::peers::PeerSide;
+use crate::peers::PeerLinks;
 use flumen_cores::{CONTROLLER, MetadataVersion, Router};
 use flumen_engine::control::Follow;
 use flumen_engine::{Shard, ShardConfig};
@@ -36,7 +36,7 @@ pub(crate) struct CoreShards<B: IoBackend> {
     router: Rc<Router<B>>,
     kafka: Option<KafkaFrontend<B>>,
     /// Links to other nodes, if there are any.
-    peers: Option<Rc<PeerSide<B>>>,
+    peers: Option<Rc<PeerLinks<B>>>,
     /// Connections of the node.
     open: Arc<AtomicUsize>,
 }
@@ -49,7 +49,7 @@ impl<B: IoBackend> CoreShards<B> {
         superblock: &Superblock,
         router: &Rc<Router<B>>,
         channels: &Channels<B>,
-        peers: Option<Rc<PeerSide<B>>>,
+        peers: Option<Rc<PeerLinks<B>>>,
     ) -> Result<CoreShards<B>> {
         let (router, open) = (router.clone(), common.open.clone());
         let mut opened = CoreShards { shards: BTreeMap::new(), router, kafka: None, peers, open };
@@ -117,7 +117,7 @@ impl<B: IoBackend> CoreShards<B> {
                 }
             }
             CoreMessage::Members(members, finalized) => {
-                self.peers.iter().for_each(|peers| peers.learn(&members, finalized));
+                self.peers.iter().for_each(|peers| peers.set_members(&members, finalized));
             }
             CoreMessage::ServePeer(handoff) => {
                 if let Some(peers) = &self.peers {

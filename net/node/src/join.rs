@@ -5,7 +5,7 @@
 use crate::addresses::try_each;
 use crate::assembly::Common;
 use crate::cluster::ClusterConfig;
-use crate::peers::PeerSide;
+use crate::peers::PeerLinks;
 use bytes::Bytes;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
@@ -89,7 +89,7 @@ fn unreadable(_: Failure) -> Error {
 /// Answers the inquiries of other nodes.
 pub(crate) struct InquiryHandler<B: IoBackend> {
     pub(crate) cluster: ClusterConfig,
-    pub(crate) peers: Weak<PeerSide<B>>,
+    pub(crate) peers: Weak<PeerLinks<B>>,
     pub(crate) shard: Weak<Shard<B>>,
     pub(crate) router: Weak<Router<B>>,
 }
@@ -135,7 +135,7 @@ impl<B: IoBackend> InquiryHandler<B> {
         // A controller soon records all addresses. Until there is one, nodes that only know this one learn of each other here.
         Ok(Said::Nodes(match shard.leader_of(RaftGroupId::METADATA) {
             Some(_) => Roll::of(&control.view()),
-            None => peers.roll_with_discovered(&control.view()),
+            None => peers.member_list_with_discovered(&control.view()),
         }))
     }
 }
@@ -192,7 +192,7 @@ pub(crate) async fn apply<B: IoBackend>(
 pub(crate) struct Inquirer<B: IoBackend> {
     backend: B,
     common: Common,
-    peers: Rc<PeerSide<B>>,
+    peers: Rc<PeerLinks<B>>,
     shard: Weak<Shard<B>>,
     /// Addresses from the latest response that the metadata here do not have. They count only once a node answers there.
     hints: RefCell<Vec<Address>>,
@@ -201,7 +201,12 @@ pub(crate) struct Inquirer<B: IoBackend> {
 }
 
 impl<B: IoBackend> Inquirer<B> {
-    pub(crate) fn new(backend: B, common: Common, peers: Rc<PeerSide<B>>, shard: Weak<Shard<B>>) -> Rc<Self> {
+    pub(crate) fn new(
+        backend: B,
+        common: Common,
+        peers: Rc<PeerLinks<B>>,
+        shard: Weak<Shard<B>>,
+    ) -> Rc<Self> {
         Rc::new(Inquirer {
             backend,
             common,
@@ -280,7 +285,7 @@ impl<B: IoBackend> Inquirer<B> {
                     })
                 });
                 self.hints.replace(moved.collect());
-                self.peers.hear(roll);
+                self.peers.update_member_list(roll);
             }
             Said::Nodes(Roll { cluster, .. }) if view.nodes().len() == 1 => {
                 let data = self.common.config.data.display();

@@ -6,7 +6,7 @@ use crate::assembly::Common;
 use crate::cluster::{self, ClusterConfig, identity, reached};
 use crate::core_message::Channels;
 use crate::join::{Inquirer, InquiryHandler};
-use crate::peers::{PeerSide, keep_members, open_peer_listener};
+use crate::peers::{PeerLinks, open_peer_listener, publish_members};
 use crate::replace::give_numbers;
 use flumen_cores::{ChangeMetadata, Router};
 use flumen_engine::Shard;
@@ -41,7 +41,7 @@ pub(crate) struct Membership<B: IoBackend> {
 
 struct Place<B: IoBackend> {
     config: ClusterConfig,
-    peers: Rc<PeerSide<B>>,
+    peers: Rc<PeerLinks<B>>,
     listener: Rc<PeerListener<B>>,
 }
 
@@ -67,15 +67,15 @@ impl<B: IoBackend> Membership<B> {
             }
             return Ok(Membership { superblock, cluster: None });
         };
-        let peers = Rc::new(PeerSide::new(cluster, &superblock));
+        let peers = Rc::new(PeerLinks::new(cluster, &superblock));
         // Those who know this node from before call at once.
-        peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
+        peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         let listener = open_peer_listener(backend, common, cluster, peers.roster(), channels).await?;
         common.observer.waiting_for_peers();
         let is_over = || common.handle.is_stopped();
         let superblock = cluster::join(backend, &common.config, cluster, &peers, superblock, is_over).await?;
         // Whoever hears that this node is in a cluster may ask at once whether it knows him.
-        peers.learn(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
+        peers.set_members(&peers.members(cluster, &superblock, &MetadataView::default()), 0);
         peers.roster().set_me(identity(cluster.node, &superblock));
         Ok(Membership { superblock, cluster: Some(Place { config: cluster.clone(), peers, listener }) })
     }
@@ -86,7 +86,7 @@ impl<B: IoBackend> Membership<B> {
     }
 
     /// The first core's links to other nodes.
-    pub(crate) fn peers(&self) -> Option<Rc<PeerSide<B>>> {
+    pub(crate) fn peers(&self) -> Option<Rc<PeerLinks<B>>> {
         self.cluster.as_ref().map(|place| place.peers.clone())
     }
 
@@ -110,7 +110,7 @@ impl<B: IoBackend> Membership<B> {
         let readers = place.peers.roster().clone();
         control.control_or_refuse()?.connect_readers(move |node| readers.features_of(node));
         let (common, superblock) = (common.clone(), self.superblock.clone());
-        let keep = keep_members(
+        let keep = publish_members(
             backend.clone(),
             common.clone(),
             (superblock.clone(), place.peers.clone()),
@@ -208,7 +208,7 @@ async fn give_birth<B: IoBackend>(
     backend: B,
     common: Common,
     superblock: Superblock,
-    peers: Rc<PeerSide<B>>,
+    peers: Rc<PeerLinks<B>>,
     shard: Weak<Shard<B>>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
@@ -234,7 +234,7 @@ async fn propose_birth<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     superblock: &Superblock,
-    peers: &PeerSide<B>,
+    peers: &PeerLinks<B>,
     shard: &Rc<Shard<B>>,
 ) -> Result<()> {
     let now = UnixMillis(backend.wall_ms());

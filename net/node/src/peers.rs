@@ -22,25 +22,25 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// How often it is looked whether another node has another address.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The links of one core and its shards.
-pub(crate) struct PeerSide<B: IoBackend> {
+pub(crate) struct PeerLinks<B: IoBackend> {
     roster: Rc<Roster>,
     links: RefCell<BTreeMap<ShardId, Rc<Links<B>>>>,
     /// For what the core asks.
     own: RefCell<Option<Rc<Links<B>>>>,
     /// The newest that another node has said of who the nodes are.
-    heard: RefCell<Roll>,
+    latest_member_list: RefCell<Roll>,
     discovered: RefCell<Discovered>,
 }
 
-impl<B: IoBackend> PeerSide<B> {
+impl<B: IoBackend> PeerLinks<B> {
     /// Knows who this node is, and nobody else.
-    pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerSide<B> {
+    pub(crate) fn new(cluster: &ClusterConfig, superblock: &Superblock) -> PeerLinks<B> {
         let roster = Rc::new(Roster::new(identity(cluster.node, superblock), cluster.secret.clone()));
-        let (links, own, heard, discovered) = Default::default();
-        PeerSide { roster, links, own, heard, discovered }
+        let (links, own, latest_member_list, discovered) = Default::default();
+        PeerLinks { roster, links, own, latest_member_list, discovered }
     }
 
     pub(crate) fn roster(&self) -> &Rc<Roster> {
@@ -49,8 +49,8 @@ impl<B: IoBackend> PeerSide<B> {
 
     /// Lets this core ask the shards of other nodes.
     pub(crate) fn connect_core(&self, backend: &B, router: &Rc<Router<B>>) {
-        let ear = Rc::new(Answers { router: Rc::downgrade(router) });
-        let links = Links::new(backend.clone(), self.roster.clone(), ear);
+        let inbound = Rc::new(RpcInbound { router: Rc::downgrade(router) });
+        let links = Links::new(backend.clone(), self.roster.clone(), inbound);
         *self.own.borrow_mut() = Some(links.clone());
         let me = self.roster.me().node.unwrap_or_default();
         router.connect_nodes(me, move |(node, shard), frame| links.ask(node, shard, frame));
@@ -58,10 +58,10 @@ impl<B: IoBackend> PeerSide<B> {
 
     /// Connects a shard of this core with those of other nodes.
     pub(crate) fn connect(&self, backend: &B, router: &Rc<Router<B>>, shard: &Rc<Shard<B>>) {
-        let ear = Rc::new(Ear { shard: Rc::downgrade(shard), router: Rc::downgrade(router) });
-        let links = Links::new(backend.clone(), self.roster.clone(), ear);
-        shard.connect_peers(Rc::new(Mouth { links: links.clone() }));
-        shard.connect_sources(Rc::new(Copies { router: Rc::downgrade(router) }));
+        let inbound = Rc::new(ShardInbound { shard: Rc::downgrade(shard), router: Rc::downgrade(router) });
+        let links = Links::new(backend.clone(), self.roster.clone(), inbound);
+        shard.connect_peers(Rc::new(ShardOutbound { links: links.clone() }));
+        shard.connect_sources(Rc::new(ReplicaSource { router: Rc::downgrade(router) }));
         self.links.borrow_mut().insert(shard.id(), links);
     }
 
@@ -73,34 +73,42 @@ impl<B: IoBackend> PeerSide<B> {
     }
 
     /// Learns who the others are, and where; and which features the cluster has finalized, which all must be able to read.
-    pub(crate) fn learn(&self, members: &[(NodeId, Member)], finalized: u64) {
+    pub(crate) fn set_members(&self, members: &[(NodeId, Member)], finalized: u64) {
         self.roster.set_members(members.iter().cloned());
         self.roster.need(finalized & !FEATURES_OF_MEMBERS);
     }
 
     /// Keeps who the nodes are, until this node's own metadata have come so far.
-    pub(crate) fn hear(&self, roll: Roll) {
-        if roll.version > self.heard.borrow().version {
-            self.heard.replace(roll);
+    pub(crate) fn update_member_list(&self, member_list: Roll) {
+        if member_list.version > self.latest_member_list.borrow().version {
+            self.latest_member_list.replace(member_list);
         }
     }
 
     /// Records the address of a node that has just proven its identity, if it is a member and the metadata have another one.
-    pub(crate) fn discover(&self, cluster: &ClusterConfig, view: &MetadataView, who: &Identity, at: Address) {
+    pub(crate) fn discover(
+        &self,
+        cluster: &ClusterConfig,
+        view: &MetadataView,
+        identity: &Identity,
+        at: Address,
+    ) {
         let me = self.roster.me();
-        let node = who.node.filter(|_| who.cluster == me.cluster && who.node != me.node);
-        if let Some(node) = node.and_then(|id| view.node(id)).filter(|node| node.directory == who.directory) {
+        let node = identity.node.filter(|_| identity.cluster == me.cluster && identity.node != me.node);
+        if let Some(node) =
+            node.and_then(|id| view.node(id)).filter(|node| node.directory == identity.directory)
+        {
             self.discovered.borrow_mut().note(&*cluster.names, node, at);
         }
     }
 
     /// The nodes as this one knows them, with the addresses that it has discovered.
-    pub(crate) fn roll_with_discovered(&self, view: &MetadataView) -> Roll {
-        let (mut roll, discovered) = (Roll::of(view), self.discovered.borrow());
-        for listed in &mut roll.nodes {
+    pub(crate) fn member_list_with_discovered(&self, view: &MetadataView) -> Roll {
+        let (mut member_list, discovered) = (Roll::of(view), self.discovered.borrow());
+        for listed in &mut member_list.nodes {
             listed.address = discovered.get(listed.node).cloned().or(listed.address.take());
         }
-        roll
+        member_list
     }
 
     /// Where the nodes are. This one is among them: a partition may move from one of its shards to another.
@@ -110,9 +118,12 @@ impl<B: IoBackend> PeerSide<B> {
         superblock: &Superblock,
         view: &MetadataView,
     ) -> Vec<(NodeId, Member)> {
-        let heard = self.heard.borrow();
-        let mut nodes =
-            if heard.version > view.version() { heard.nodes.clone() } else { Roll::of(view).nodes };
+        let latest_member_list = self.latest_member_list.borrow();
+        let mut nodes = if latest_member_list.version > view.version() {
+            latest_member_list.nodes.clone()
+        } else {
+            Roll::of(view).nodes
+        };
         if nodes.is_empty() {
             let first = superblock.member.iter().flat_map(|member| &member.known);
             nodes.extend(first.map(|&(node, directory)| Listed {
@@ -124,27 +135,29 @@ impl<B: IoBackend> PeerSide<B> {
         }
         let mut discovered = self.discovered.borrow_mut();
         discovered.prune(view);
-        let found = nodes.into_iter().filter_map(|Listed { node, directory, is_later, address }| {
-            let addresses = match (Some(node) == self.roster.me().node, cluster.listen) {
-                (true, any) if any.ip().is_unspecified() => {
-                    vec![SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())]
-                }
-                (true, own) => vec![own],
-                (false, _) => {
-                    // What this start was told is newer than what the other one said at its last start.
-                    let known = cluster.members.get(&node).or(address.as_ref());
-                    let candidates = discovered.get(node).into_iter().chain(known);
-                    let mut all = Vec::new();
-                    for address in candidates.flat_map(|at| cluster.names.find_all(&at.host, at.port)) {
-                        if !all.contains(&address) {
-                            all.push(address);
-                        }
+        let found =
+            nodes.into_iter().filter_map(|Listed { node, directory, is_later: is_replacement, address }| {
+                let addresses = match (Some(node) == self.roster.me().node, cluster.listen) {
+                    (true, any) if any.ip().is_unspecified() => {
+                        vec![SocketAddr::new(Ipv4Addr::LOCALHOST.into(), any.port())]
                     }
-                    all
-                }
-            };
-            (!addresses.is_empty()).then_some((node, Member { directory, is_later, addresses }))
-        });
+                    (true, own) => vec![own],
+                    (false, _) => {
+                        // What this start was told is newer than what the other one said at its last start.
+                        let known = cluster.members.get(&node).or(address.as_ref());
+                        let candidates = discovered.get(node).into_iter().chain(known);
+                        let mut all = Vec::new();
+                        for address in candidates.flat_map(|at| cluster.names.find_all(&at.host, at.port)) {
+                            if !all.contains(&address) {
+                                all.push(address);
+                            }
+                        }
+                        all
+                    }
+                };
+                (!addresses.is_empty())
+                    .then_some((node, Member { directory, is_later: is_replacement, addresses }))
+            });
         found.collect()
     }
 
@@ -155,12 +168,12 @@ impl<B: IoBackend> PeerSide<B> {
 }
 
 /// What others say to a shard: messages are for it, requests for its desk.
-struct Ear<B: IoBackend> {
+struct ShardInbound<B: IoBackend> {
     shard: Weak<Shard<B>>,
     router: Weak<Router<B>>,
 }
 
-impl<B: IoBackend> Audience for Ear<B> {
+impl<B: IoBackend> Audience for ShardInbound<B> {
     fn hear(&self, raft_group: RaftGroupId, message: Message) {
         if let Some(shard) = self.shard.upgrade() {
             shard.receive(raft_group, message);
@@ -175,18 +188,18 @@ impl<B: IoBackend> Audience for Ear<B> {
         self.shard.upgrade().iter().for_each(|shard| shard.on_send_failed(raft_group, to, was_snapshot));
     }
 
-    fn cut(&self, node: NodeId, there: ShardId, _: bool) {
-        self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, there));
+    fn cut(&self, node: NodeId, peer_shard: ShardId, _: bool) {
+        self.shard.upgrade().iter().for_each(|shard| shard.on_link_down(node, peer_shard));
     }
 
     fn ended(&self, node: NodeId) {
         self.shard.upgrade().iter().for_each(|shard| shard.node_ended(node));
     }
 
-    fn asked(&self, frame: Bytes, asker: Asker) -> Result<()> {
+    fn asked(&self, frame: Bytes, responder: Asker) -> Result<()> {
         match (self.shard.upgrade(), self.router.upgrade()) {
             (Some(shard), Some(router)) => {
-                router.serve_remote(shard.id(), frame, move |answer| asker.answer(answer))
+                router.serve_remote(shard.id(), frame, move |response| responder.answer(response))
             }
             _ => Err(Error::new(Code::Closed, "the node is closing")),
         }
@@ -194,17 +207,17 @@ impl<B: IoBackend> Audience for Ear<B> {
 }
 
 /// What others answer to this core.
-struct Answers<B: IoBackend> {
+struct RpcInbound<B: IoBackend> {
     router: Weak<Router<B>>,
 }
 
-impl<B: IoBackend> Audience for Answers<B> {
+impl<B: IoBackend> Audience for RpcInbound<B> {
     fn hear(&self, _: RaftGroupId, _: Message) {}
 
     fn lost(&self, _: RaftGroupId, _: ReplicaId, _: bool) {}
 
-    fn cut(&self, node: NodeId, shard: ShardId, has_left: bool) {
-        self.router.upgrade().iter().for_each(|router| router.lose_node((node, shard), has_left));
+    fn cut(&self, node: NodeId, shard: ShardId, was_sent: bool) {
+        self.router.upgrade().iter().for_each(|router| router.lose_node((node, shard), was_sent));
     }
 
     fn answered(&self, node: NodeId, shard: ShardId, frame: Bytes) -> Result<()> {
@@ -213,23 +226,23 @@ impl<B: IoBackend> Audience for Answers<B> {
 }
 
 /// What the shard says is for the links.
-struct Mouth<B: IoBackend> {
+struct ShardOutbound<B: IoBackend> {
     links: Rc<Links<B>>,
 }
 
-impl<B: IoBackend> Peers for Mouth<B> {
+impl<B: IoBackend> Peers for ShardOutbound<B> {
     fn send(&self, (node, shard): (NodeId, ShardId), raft_group: RaftGroupId, message: Message) {
         self.links.send(node, shard, raft_group, [message]);
     }
 }
 
 /// What a replica here lacks is asked of other nodes.
-struct Copies<B: IoBackend> {
+struct ReplicaSource<B: IoBackend> {
     router: Weak<Router<B>>,
 }
 
-impl<B: IoBackend> Copies<B> {
-    fn ask<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Response> {
+impl<B: IoBackend> ReplicaSource<B> {
+    fn call<R: Request>(&self, (node, shard): (NodeId, ShardId), request: R) -> Answer<R::Response> {
         match self.router.upgrade() {
             Some(router) => Box::pin(router.call_node(node, shard, request)),
             None => Box::pin(async { Err(Error::new(Code::Closed, "the node is closing")) }),
@@ -237,9 +250,9 @@ impl<B: IoBackend> Copies<B> {
     }
 }
 
-impl<B: IoBackend> Sources for Copies<B> {
+impl<B: IoBackend> Sources for ReplicaSource<B> {
     fn snapshot(&self, at: (NodeId, ShardId), raft_group: RaftGroupId) -> Answer<Bytes> {
-        self.ask(at, GroupImage(raft_group))
+        self.call(at, GroupImage(raft_group))
     }
 
     fn records(
@@ -248,7 +261,7 @@ impl<B: IoBackend> Sources for Copies<B> {
         raft_group: RaftGroupId,
         range: (Offset, Offset),
     ) -> Answer<Records> {
-        self.ask(at, MissingRecords(raft_group, range))
+        self.call(at, MissingRecords(raft_group, range))
     }
 }
 
@@ -270,25 +283,25 @@ pub(crate) async fn open_peer_listener<B: IoBackend>(
 }
 
 /// Tells all cores where the other nodes are and what they must be able to read, whenever that changes, until the node ends.
-pub(crate) async fn keep_members<B: IoBackend>(
+pub(crate) async fn publish_members<B: IoBackend>(
     backend: B,
     common: Common,
-    (superblock, peers): (Superblock, Rc<PeerSide<B>>),
+    (superblock, peers): (Superblock, Rc<PeerLinks<B>>),
     shard: Weak<Shard<B>>,
     channels: Channels<B>,
 ) {
     let Some(cluster) = &common.config.cluster else { return };
-    let mut told = (Vec::new(), 0);
+    let mut published = (Vec::new(), 0);
     while let Some(shard) = shard.upgrade().filter(|_| !common.handle.is_stopped()) {
         let view = shard.control().map(|control| control.metadata.with(|metadata| metadata.view()));
         drop(shard);
         let view = view.unwrap_or_default();
         let now = (peers.members(cluster, &superblock, &view), view.features());
-        if now != told {
+        if now != published {
             (0..common.cores)
                 .for_each(|core| channels.send(core, CoreMessage::Members(now.0.clone(), now.1)));
-            told = now;
+            published = now;
         }
-        backend.sleep(LOOK_EVERY).await;
+        backend.sleep(POLL_INTERVAL).await;
     }
 }
