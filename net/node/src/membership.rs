@@ -133,7 +133,7 @@ impl<B: IoBackend> Membership<B> {
         place.listener.set_inquiry_handler(move |who, question| handler.clone().answer(who, question));
         let roster = place.peers.roster().clone();
         drop(backend.spawn(give_numbers(backend.clone(), common.clone(), router.clone(), roster)));
-        drop(backend.spawn(give_birth(
+        drop(backend.spawn(bootstrap_metadata(
             backend.clone(),
             common,
             superblock,
@@ -204,7 +204,7 @@ pub(crate) async fn carry_wishes<B: IoBackend>(
 }
 
 /// Has the metadata of a new cluster born, if it falls to this node: all of its nodes have to say who they are once more.
-async fn give_birth<B: IoBackend>(
+async fn bootstrap_metadata<B: IoBackend>(
     backend: B,
     common: Common,
     superblock: Superblock,
@@ -219,7 +219,7 @@ async fn give_birth<B: IoBackend>(
             return;
         }
         if control.metadata.is_serving()
-            && let Err(error) = propose_birth(&backend, cluster, &superblock, &peers, &shard).await
+            && let Err(error) = propose_bootstrap(&backend, cluster, &superblock, &peers, &shard).await
             && told != error.message
         {
             tracing::info!(%error, "the cluster's metadata are not born yet");
@@ -230,7 +230,7 @@ async fn give_birth<B: IoBackend>(
     }
 }
 
-async fn propose_birth<B: IoBackend>(
+async fn propose_bootstrap<B: IoBackend>(
     backend: &B,
     cluster: &ClusterConfig,
     superblock: &Superblock,
